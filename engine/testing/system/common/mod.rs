@@ -1,23 +1,23 @@
 //! Helpers for the process-level tests: a raw protocol client that does no version negotiation,
-//! broker processes, and temporary file systems.
+//! broker settings, and temporary file systems.
 #![allow(dead_code, clippy::disallowed_methods)]
 
-pub(crate) mod logged;
+mod brokers;
 pub(crate) mod sharer;
 
 #[allow(unused_imports)]
-pub(crate) use testkit::free_port;
+pub(crate) use brokers::*;
 
 use model::record_batch::BatchBuilder;
 use model::{Compression, ErrorCode, RecordBatch, TopicRef, crc32c};
 use runtime::fs::TemporaryDir;
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::Path;
-use std::process::{Child, Stdio};
+
+use std::process::Stdio;
 use std::time::Duration;
-use testkit::Command;
+use testkit::{Command, HANG_TIMEOUT, unavailable};
 use wire::ApiKey;
 use wire::fetch::{self, FetchLimits, FetchPosition};
 use wire::header::{begin_request, finish_frame, read_response_header};
@@ -36,7 +36,7 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn connect(address: &str) -> Self {
         let stream = TcpStream::connect(address).expect("the broker listens");
-        stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
         Self { stream, correlation_id: 0 }
     }
@@ -67,11 +67,18 @@ impl Client {
         out
     }
 
-    /// Raises the read timeout to 60 s, for responses that wait for an election or for heavy disk
-    /// I/O.
-    pub(crate) fn with_long_timeout(self) -> Self {
-        self.stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    /// Shortens the read timeout, for a test in which a request may get no response.
+    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
+        self.stream.set_read_timeout(Some(timeout)).unwrap();
         self
+    }
+
+    /// Whether neither a byte nor the end of the stream arrives within `period`.
+    pub(crate) fn is_silent_for(&self, period: Duration) -> bool {
+        self.stream.set_read_timeout(Some(period)).unwrap();
+        let is_silent = self.stream.peek(&mut [0]).is_err();
+        self.stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
+        is_silent
     }
 
     pub(crate) fn send(&mut self, bytes: &[u8]) {
@@ -124,7 +131,7 @@ impl Client {
                 out,
                 9,
                 acks,
-                1000,
+                30_000,
                 TopicRef::Name(topic),
                 batches.iter().copied(),
             );
@@ -231,157 +238,37 @@ pub(crate) fn visit_all(
     }
 }
 
-/// Builds a `weir serve` command with a small tail cache.
-pub(crate) fn weir(args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
-    serve(&mut command, args);
-    command
+pub(crate) fn temporary() -> TemporaryDir {
+    TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap()
 }
 
-/// Like `weir`, but limits the process to `files` open file descriptors.
-pub(crate) fn weir_with_open_files(files: u64, args: &[&str]) -> Command {
-    let mut command = Command::new("sh");
-    let limited = format!("ulimit -n {files}; exec \"$0\" \"$@\"");
-    command.arg("-c").arg(limited).arg(env!("CARGO_BIN_EXE_weir"));
-    serve(&mut command, args);
-    command
-}
-
-fn serve(command: &mut Command, args: &[&str]) {
-    command.arg("serve").args(args).args(["--weir.tail.cache.bytes", "4194304"]);
-    // If a test sets the shard count, keep all shards active, even under its light load.
-    if args.contains(&"--weir.shards") && !args.contains(&"--weir.shards.active.min") {
-        command.args(["--weir.shards.active.min", "256"]);
-    }
-}
-
-/// Whether every broker runs as a single-node KRaft cluster instead of standalone. Clients must see
-/// the same behavior in both modes.
-pub(crate) fn is_single_node_cluster() -> bool {
-    std::env::var_os("WEIR_CLUSTER_OF_ONE").is_some()
-}
-
-/// A broker process with its own temporary data directory. Dropping it sends SIGKILL.
-pub(crate) struct Broker {
-    pub(crate) child: Child,
-    pub(crate) address: String,
-    pub(crate) dir: TemporaryDir,
-    args: Vec<String>,
-    open_files: Option<u64>,
-}
-
-impl Broker {
-    pub(crate) fn start(args: &[&str]) -> Self {
-        Self::start_under(&std::env::temp_dir(), args)
-    }
-
-    /// Starts a broker whose data directory is under `parent`.
-    pub(crate) fn start_under(parent: &Path, args: &[&str]) -> Self {
-        Self::start_limited(parent, args, None)
-    }
-
-    /// Starts a broker that is limited to `files` open file descriptors.
-    pub(crate) fn start_with_open_files(files: u64, args: &[&str]) -> Self {
-        Self::start_limited(&std::env::temp_dir(), args, Some(files))
-    }
-
-    fn start_limited(parent: &Path, args: &[&str], open_files: Option<u64>) -> Self {
-        let dir = TemporaryDir::new(parent, "weir-test").unwrap();
-        let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
-        let (child, address) = Self::spawn(&dir, &args, open_files);
-        Self { child, address, dir, args, open_files }
-    }
-
-    fn spawn(dir: &TemporaryDir, args: &[String], open_files: Option<u64>) -> (Child, String) {
-        let mut args = args.to_vec();
-        if is_single_node_cluster() && !args.iter().any(|arg| arg.starts_with("--process.roles")) {
-            args.extend(["--process.roles", "broker,controller"].map(str::to_owned));
-        }
-        let is_controller = args.iter().any(|arg| arg.starts_with("--process.roles"));
-        let controller = if is_controller { ",CONTROLLER://127.0.0.1:0" } else { "" };
-        let listen = format!("127.0.0.1:0{controller}");
-        let mut all = vec!["--data-dir", dir.path().to_str().unwrap()];
-        if !args.iter().any(|arg| arg == "--listeners") {
-            all.extend(["--listen", &listen]);
-        }
-        all.extend(args.iter().map(String::as_str));
-        let mut command = match open_files {
-            Some(files) => weir_with_open_files(files, &all),
-            None => weir(&all),
-        };
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let address =
-            line.trim().strip_prefix("listening on ").expect("the broker starts").to_owned();
-        (child, address)
-    }
-
-    pub(crate) fn kill_and_restart(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        (self.child, self.address) = Self::spawn(&self.dir, &self.args, self.open_files);
-        if is_single_node_cluster() {
-            // In a cluster, coordinators return COORDINATOR_LOAD_IN_PROGRESS while they load their
-            // logs. This client does not retry, so wait.
-            std::thread::sleep(Duration::from_secs(1));
-        }
-    }
-
-    /// Kills the broker and restarts it on the same data directory with new arguments.
-    #[allow(dead_code)]
-    pub(crate) fn kill_and_restart_with(&mut self, args: &[&str]) {
-        self.args = args.iter().map(|arg| (*arg).to_owned()).collect();
-        self.kill_and_restart();
-    }
-
-    pub(crate) fn client(&self) -> Client {
-        Client::connect(&self.address)
-    }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// A temporary file system, which is unmounted on drop. The constructors return `None` if this
-/// machine does not permit mounting.
+/// A temporary file system, which is unmounted on drop. The constructors end the test as
+/// [`unavailable`] if this machine does not permit mounting.
 pub(crate) struct Mounted(pub(crate) TemporaryDir);
 
 impl Mounted {
-    pub(crate) fn tmpfs(bytes: u64) -> Option<Self> {
-        let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-full").unwrap();
-        let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &format!("size={bytes}"), "tmpfs"])
-            .arg(dir.path())
-            .stderr(Stdio::null())
-            .status();
-        mounted.is_ok_and(|status| status.success()).then_some(Self(dir))
+    pub(crate) fn tmpfs(bytes: u64) -> Self {
+        let (dir, size) = (temporary(), format!("size={bytes}"));
+        require(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(dir.path()));
+        Self(dir)
+    }
+
+    /// Formats an image file with the program `mkfs` and mounts it.
+    pub(crate) fn image(mkfs: &str, mkfs_args: &[&str], bytes: u64) -> (Self, TemporaryDir) {
+        let (outside, dir) = (temporary(), temporary());
+        let image = outside.path().join("image");
+        std::fs::File::create(&image).unwrap().set_len(bytes).unwrap();
+        require(Command::new(mkfs).args(mkfs_args).arg(&image));
+        require(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(dir.path()));
+        (Self(dir), outside)
     }
 }
 
-impl Mounted {
-    /// Formats an image file with the program `mkfs` and mounts it. Returns `None` if either step
-    /// fails.
-    pub(crate) fn image(
-        mkfs: &str,
-        mkfs_args: &[&str],
-        bytes: u64,
-    ) -> Option<(Self, TemporaryDir)> {
-        let outside = TemporaryDir::new(&std::env::temp_dir(), "weir-image").unwrap();
-        let image = outside.path().join("image");
-        std::fs::File::create(&image).unwrap().set_len(bytes).unwrap();
-        let ran = |command: &mut Command| {
-            let status = command.stdout(Stdio::null()).stderr(Stdio::null()).status();
-            status.is_ok_and(|status| status.success())
-        };
-        let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-full").unwrap();
-        let is_made = ran(Command::new(mkfs).args(mkfs_args).arg(&image));
-        let mount = || ran(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(dir.path()));
-        (is_made && mount()).then(|| (Self(dir), outside))
+/// Runs a command that needs a tool or a privilege, and ends the test as [`unavailable`] if it fails.
+pub(crate) fn require(command: &mut Command) {
+    let status = command.stdout(Stdio::null()).stderr(Stdio::null()).status();
+    if !status.is_ok_and(|status| status.success()) {
+        unavailable(format!("{} does not work here", command.get_program().display()));
     }
 }
 

@@ -2,17 +2,17 @@
 //! JSON output and exit codes.
 
 use crate::common::sharer::{ShareConsumer, acquired};
-use crate::common::{Broker, batch};
+use crate::common::{BrokerExt, WEIR, batch, start_broker, temporary};
 use serde_json::Value;
 use std::process::Output;
-use testkit::Command;
+use testkit::{Broker, Command};
 use wire::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, OffsetCommitPartition,
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
 };
 
 fn weir(address: &str, args: &str) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_weir"))
+    Command::new(WEIR)
         .args(args.split_whitespace())
         .env("WEIR_BOOTSTRAP_SERVER", address)
         .output()
@@ -40,7 +40,7 @@ fn run_failing(broker: &Broker, args: &str) -> String {
 
 #[test]
 fn topic_commands_create_describe_alter_and_delete() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     run_ok(&broker, "topic create t --partitions 2 --config retention.ms=1000 --dry-run");
     assert_eq!(json(&broker, "topic list"), serde_json::json!([]));
     run_ok(&broker, "topic create t --partitions 2 --config retention.ms=1000");
@@ -72,7 +72,7 @@ fn topic_commands_create_describe_alter_and_delete() {
 
 #[test]
 fn config_commands_show_sources_and_alter_configs() {
-    let broker = Broker::start(&["--log.retention.ms", "5000"]);
+    let broker = start_broker(&["--log.retention.ms", "5000"]);
     run_ok(&broker, "topic create t");
     run_ok(&broker, "config set topic t compression.type=lz4 max.message.bytes=5000");
     let shown = json(&broker, "config describe topic t");
@@ -99,7 +99,7 @@ fn config_commands_show_sources_and_alter_configs() {
 
 #[test]
 fn group_commands_show_lag_and_reset_offsets_only_with_execute() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 2);
     for _ in 0..3 {
@@ -155,7 +155,7 @@ fn group_commands_show_lag_and_reset_offsets_only_with_execute() {
 
 #[test]
 fn group_describe_shows_epochs_and_target_assignments_of_consumer_groups() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 3);
     let join = |member_id: &str| ConsumerGroupHeartbeatRequest {
@@ -204,7 +204,7 @@ fn help_of_each_command_starts_with_its_purpose() {
         (&["config", "--help"], "Show and change the configuration"),
         (&["transaction", "--help"], "List, describe and abort transactions"),
     ] {
-        let output = Command::new(env!("CARGO_BIN_EXE_weir")).args(command).output().unwrap();
+        let output = Command::new(WEIR).args(command).output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(text.starts_with(reports), "{command:?}: {text}");
     }
@@ -212,7 +212,7 @@ fn help_of_each_command_starts_with_its_purpose() {
 
 #[test]
 fn cluster_commands_show_standalone_broker_as_healthy_cluster() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     run_ok(&broker, "topic create t --partitions 3");
     let reported = json(&broker, "cluster describe");
     let value = |what: &str| {
@@ -248,10 +248,10 @@ fn cluster_commands_show_standalone_broker_as_healthy_cluster() {
 
 #[test]
 fn log_dir_is_drained_while_producer_keeps_writing() {
-    let disks = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
+    let disks = temporary();
     let [old, new] = ["old", "new"].map(|name| disks.path().join(name).display().to_string());
     let dirs = |dirs: &str| format!("--override=log.dirs={dirs}");
-    let mut broker = Broker::start(&[&dirs(&old)]);
+    let mut broker = start_broker(&[&dirs(&old)]);
     run_ok(&broker, "topic create t --partitions 3 --config segment.bytes=1048576");
     for _ in 0..10 {
         assert_eq!(broker.client().produce("t", -1, &batch(1, 400_000)).unwrap().0, 0);
@@ -300,7 +300,7 @@ fn log_dir_is_drained_while_producer_keeps_writing() {
 
 #[test]
 fn group_commands_describe_reset_and_delete_share_group() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     run_ok(&broker, "topic create t");
     assert_eq!(broker.client().produce("t", -1, &batch(10, 10)), Some((0, 0)));
     let mut sharer = ShareConsumer::join(broker.client(), "g", "a", "t");

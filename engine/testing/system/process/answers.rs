@@ -1,6 +1,6 @@
 //! Checks that responses on which Kafka clients and tools depend match those of Apache Kafka 4.1.
 
-use crate::common::{Broker, Client, batch, body};
+use crate::common::{BrokerExt, Client, batch, body, start_broker};
 use model::TopicId;
 use wire::ApiKey;
 use wire::fetch::{FetchLimits, FetchPosition, put_request, read_response};
@@ -41,7 +41,7 @@ fn by_id(client: &mut Client, topics: Vec<MetadataRequestTopic>, version: i16) -
 
 #[test]
 fn metadata_by_topic_id_ignores_topic_name() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 3);
     client.create("u", 1);
@@ -73,8 +73,8 @@ fn metadata_by_topic_id_ignores_topic_name() {
 
 #[test]
 fn create_topics_reports_existing_topic_first_and_validates_like_kafka() {
-    let broker = Broker::start(&[]);
-    let mut client = broker.client().with_long_timeout();
+    let broker = start_broker(&[]);
+    let mut client = broker.client();
     client.create("t", 1);
     // Connect and MirrorMaker 2 request three replicas, and continue if the error says that the
     // topic exists.
@@ -130,7 +130,7 @@ fn create_topics_reports_existing_topic_first_and_validates_like_kafka() {
 
 #[test]
 fn create_partitions_and_delete_topics_reject_duplicate_topics() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 2);
     let grow = |count| CreatePartitionsTopic { name: "t".to_owned(), count, ..Default::default() };
@@ -162,7 +162,7 @@ fn create_partitions_and_delete_topics_reject_duplicate_topics() {
 
 #[test]
 fn deleting_unset_config_succeeds_even_for_unknown_name() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 1);
     let mut change = |resource_type, name: &str, configs: &[(&str, i8, Option<&str>)]| -> i16 {
@@ -224,7 +224,7 @@ fn deleting_unset_config_succeeds_even_for_unknown_name() {
 
 #[test]
 fn delete_records_is_rejected_for_compact_only_topic() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     for (name, policy, code) in [
         ("c", "compact", POLICY_VIOLATION),
@@ -254,7 +254,7 @@ fn delete_records_is_rejected_for_compact_only_topic() {
 
 #[test]
 fn list_offsets_rejects_duplicate_partitions() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 2);
     let partition = |partition_index| ListOffsetsPartition {
@@ -288,7 +288,7 @@ fn list_offsets_rejects_duplicate_partitions() {
 
 #[test]
 fn only_first_batch_of_fetch_response_may_exceed_partition_max_bytes() {
-    let broker = Broker::start(&["--weir.shards", "1"]);
+    let broker = start_broker(&["--weir.shards", "1"]);
     let mut client = broker.client();
     client.create("t", 8);
     let bytes = batch(1, 100_000);
@@ -319,7 +319,7 @@ fn only_first_batch_of_fetch_response_may_exceed_partition_max_bytes() {
 
 #[test]
 fn offsets_can_be_committed_with_empty_group_id() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 1);
     let commit = OffsetCommitRequest {
@@ -363,7 +363,7 @@ fn offsets_can_be_committed_with_empty_group_id() {
 fn security_apis_respond_like_kafka_when_security_is_disabled() {
     const SECURITY_DISABLED: i16 = 54;
     const ILLEGAL_SASL_STATE: i16 = 34;
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     for version in 1..=3 {
         let acls: DescribeAclsResponse = client.call(&DescribeAclsRequest::default(), version);
@@ -397,7 +397,7 @@ fn security_apis_respond_like_kafka_when_security_is_disabled() {
 
 #[test]
 fn describe_broker_configs_returns_types_synonyms_and_listeners() {
-    let broker = Broker::start(&["--num.partitions", "3"]);
+    let broker = start_broker(&["--num.partitions", "3"]);
     let mut client = broker.client();
     let mut describe = |name: &str| {
         let resource = DescribeConfigsResource {
@@ -445,7 +445,7 @@ fn describe_broker_configs_returns_types_synonyms_and_listeners() {
 
 #[test]
 fn single_node_describes_own_quorum_and_rejects_feature_changes() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     let topic = |name: &str, indexes: &[i32]| QuorumTopic {
         topic_name: name.to_owned(),

@@ -2,12 +2,15 @@
 //! Each test checks that a well-behaved client is still served. Memory is checked against fixed
 //! limits, and CPU time relative to a smaller request.
 
-use crate::common::{Broker, Client, batch, retry_up_to_three_times};
+use crate::common::{
+    BrokerExt, Client, batch, retry_up_to_three_times, small_broker, start_broker,
+};
 use model::{BatchBuilder, Compression, TopicId};
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
+use testkit::{Broker, Process};
 use wire::ApiKey;
 use wire::messages::{
     ApiVersionsRequest, ApiVersionsResponse, CreatableTopic, CreatableTopicConfig,
@@ -23,13 +26,13 @@ use wire::messages::{
 const MB: u64 = 1 << 20;
 
 fn resident(broker: &Broker) -> u64 {
-    runtime::process::usage(broker.child.id()).unwrap().resident_peak_bytes
+    runtime::process::usage(broker.pid()).unwrap().resident_peak_bytes
 }
 
 /// Returns the CPU seconds that the broker uses while `attack` runs.
 fn cpu_seconds_during(broker: &Broker, attack: impl FnOnce()) -> f64 {
     let cpu = || {
-        let usage = runtime::process::usage(broker.child.id()).unwrap();
+        let usage = runtime::process::usage(broker.pid()).unwrap();
         usage.user_s + usage.system_s
     };
     let before = cpu();
@@ -40,7 +43,6 @@ fn cpu_seconds_during(broker: &Broker, attack: impl FnOnce()) -> f64 {
 /// Asserts that the broker responds to an ApiVersions request on a new connection.
 fn assert_responsive(broker: &Broker) {
     let mut client = broker.client();
-    client.stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     let response: ApiVersionsResponse = client.call(&ApiVersionsRequest::default(), 3);
     assert_eq!(response.error_code, 0);
 }
@@ -54,7 +56,6 @@ fn named(name: &str, count: usize) -> MetadataRequest {
 fn assert_closed_after(mut client: Client, frame: &[u8]) {
     // The broker may close the connection before the whole frame is written.
     let _ = client.stream.write_all(frame);
-    client.stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     let mut byte = [0];
     let ended = client.stream.read(&mut byte);
     assert!(!matches!(ended, Ok(1..)), "the broker sends no response");
@@ -64,7 +65,7 @@ fn assert_closed_after(mut client: Client, frame: &[u8]) {
 
 #[test]
 fn repeated_resource_in_request_is_described_once() {
-    let broker = Broker::start(&["--weir.shards", "1"]);
+    let broker = start_broker(&["--weir.shards", "1"]);
     let mut client = broker.client();
     client.create("many", 5_000);
     let once: MetadataResponse = client.call(&named("many", 1), 8);
@@ -95,7 +96,7 @@ fn repeated_resource_in_request_is_described_once() {
 
 #[test]
 fn large_non_produce_frame_is_rejected_before_it_is_received() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let before = resident(&broker);
     for key in [ApiKey::Metadata, ApiKey::Fetch, ApiKey::JoinGroup, ApiKey::CreateTopics] {
         let mut frame = (50u32 << 20).to_be_bytes().to_vec();
@@ -116,10 +117,9 @@ fn large_non_produce_frame_is_rejected_before_it_is_received() {
 
 #[test]
 fn cpu_time_is_not_quadratic_in_request_size() {
-    let broker = Broker::start(&["--weir.shards", "1"]);
+    let broker = start_broker(&["--weir.shards", "1"]);
     let mut client = broker.client();
     client.create("t", 1);
-    client.stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let mut create = |count: usize| {
         // The names are invalid, so that no topic is created.
         let topic = |n| CreatableTopic {
@@ -137,7 +137,6 @@ fn cpu_time_is_not_quadratic_in_request_size() {
     let (few, many) = (create(10_000).max(0.05), create(40_000));
     assert!(many < 12.0 * few, "{few} s for 10,000 topics, {many} s for 40,000");
     let mut client = broker.client();
-    client.stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let mut change = |count: usize| {
         let resource = || IncrementalConfigsResource {
             resource_type: 2,
@@ -177,7 +176,7 @@ fn long_fetch(client: &mut Client, partitions: usize, max_wait_ms: i32) -> Vec<u
 
 #[test]
 fn parked_fetches_do_not_block_other_clients() {
-    let broker = Broker::start(&["--weir.shards", "2", "--queued.max.request.bytes", "16777216"]);
+    let broker = start_broker(&["--weir.shards", "2", "--queued.max.request.bytes", "16777216"]);
     broker.client().create("t", 1);
     // 160 requests of 960 KB are about ten times `queued.max.request.bytes`, and each waits for
     // five minutes.
@@ -194,7 +193,6 @@ fn parked_fetches_do_not_block_other_clients() {
         }
     }
     let mut client = broker.client();
-    client.stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let bytes = batch(10, 50_000);
     assert_eq!(client.produce("t", -1, &bytes).map(|(error, _)| error), Some(0));
     assert_responsive(&broker);
@@ -202,7 +200,7 @@ fn parked_fetches_do_not_block_other_clients() {
 
 #[test]
 fn slow_senders_do_not_starve_others_of_request_memory() {
-    let broker = Broker::start(&["--weir.shards", "1", "--queued.max.request.bytes", "16777216"]);
+    let broker = start_broker(&["--weir.shards", "1", "--queued.max.request.bytes", "16777216"]);
     broker.client().create("t", 1);
     let drips = |_| {
         let mut client = broker.client();
@@ -224,7 +222,6 @@ fn slow_senders_do_not_starve_others_of_request_memory() {
     })
     .unwrap();
     let mut client = broker.client();
-    client.stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     client.stream.set_write_timeout(Some(Duration::from_secs(120))).unwrap();
     // This request is larger than a receive chunk, so it needs the request memory that the slow
     // senders hold.
@@ -241,13 +238,9 @@ fn slow_senders_do_not_starve_others_of_request_memory() {
 
 #[test]
 fn unread_stderr_pipe_does_not_block_broker() {
-    let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
-    let args = ["--data-dir", dir.path().to_str().unwrap(), "--listen", "127.0.0.1:0"];
-    let mut child =
-        crate::common::weir(&args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut line = String::new();
-    BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-    let address = line.trim().strip_prefix("listening on ").unwrap().to_owned();
+    let broker = small_broker(&[]);
+    let (mut child, address) =
+        Process::listening(broker.command().unwrap().stderr(Stdio::piped())).unwrap();
     // If each of these connections were logged, the lines would far exceed the capacity of a pipe.
     for _ in 0..3_000 {
         let mut client = Client::connect(&address);
@@ -263,16 +256,8 @@ fn unread_stderr_pipe_does_not_block_broker() {
         assert_eq!(client.produce("t", 1, &corrupt).map(|(error, _)| error), Some(2));
     }
     assert_eq!(client.produce("t", 1, &batch(1, 100)), Some((0, 0)));
-    let pid = child.id().to_string();
-    assert!(testkit::Command::new("kill").arg(&pid).status().unwrap().success());
-    let until = Instant::now() + Duration::from_secs(30);
-    let ended = loop {
-        if let Some(status) = child.try_wait().unwrap() {
-            break status;
-        }
-        assert!(Instant::now() < until, "the broker exits on SIGTERM");
-        std::thread::sleep(Duration::from_millis(50));
-    };
+    child.signal("TERM").unwrap();
+    let ended = child.exit_status().unwrap();
     assert!(ended.success(), "{ended}");
     let mut message = String::new();
     child.stderr.take().unwrap().read_to_string(&mut message).unwrap();
@@ -282,7 +267,7 @@ fn unread_stderr_pipe_does_not_block_broker() {
 
 #[test]
 fn idle_connections_and_those_over_per_ip_limit_are_closed() {
-    let broker = Broker::start(&[
+    let broker = start_broker(&[
         "--weir.shards",
         "1",
         "--connections.max.idle.ms",
@@ -301,14 +286,11 @@ fn idle_connections_and_those_over_per_ip_limit_are_closed() {
     silent[0].send(&[0, 0, 0, 50, 0]);
     let before_last = broker.client();
     let mut over = broker.client();
-    over.stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     assert!(over.receive().is_none(), "the sixth connection is closed");
     for mut client in silent {
-        client.stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         assert_eq!(client.stream.read(&mut [0]).unwrap(), 0, "closed");
     }
     drop(before_last);
-    waits.stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     assert!(waits.receive().is_some(), "the waiting fetch gets its response");
     assert_responsive(&broker);
 }
@@ -323,7 +305,7 @@ fn bomb() -> Vec<u8> {
 
 #[test]
 fn decompressed_size_is_limited_per_produce_request() {
-    let broker = Broker::start(&["--weir.shards", "1"]);
+    let broker = start_broker(&["--weir.shards", "1"]);
     let mut client = broker.client();
     let config = |name: &str, value: &str| CreatableTopicConfig {
         name: name.to_owned(),
@@ -362,7 +344,7 @@ fn decompressed_size_is_limited_per_produce_request() {
 /// group leader in one response.
 #[test]
 fn join_group_fails_when_member_metadata_exceeds_group_limit() {
-    let broker = Broker::start(&["--weir.shards", "1", "--group.initial.rebalance.delay.ms", "0"]);
+    let broker = start_broker(&["--weir.shards", "1", "--group.initial.rebalance.delay.ms", "0"]);
     let join = |member: &str, bytes: usize| JoinGroupRequest {
         group_id: "g".to_owned(),
         session_timeout_ms: 30_000,
@@ -393,9 +375,8 @@ fn join_group_fails_when_member_metadata_exceeds_group_limit() {
 
 #[test]
 fn long_topic_or_group_name_in_a_request_is_not_copied_in_memory_for_each_partition() {
-    let broker = Broker::start(&["--weir.shards", "1"]);
+    let broker = start_broker(&["--weir.shards", "1"]);
     let mut client = broker.client();
-    client.stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     client.create("t", 1);
     let before = resident(&broker);
     let long = "n".repeat(32_000);
@@ -450,7 +431,7 @@ fn long_topic_or_group_name_in_a_request_is_not_copied_in_memory_for_each_partit
 
 #[test]
 fn produces_behind_parked_fetch_do_not_exhaust_request_memory() {
-    let broker = Broker::start(&["--weir.shards", "1", "--queued.max.request.bytes", "16777216"]);
+    let broker = start_broker(&["--weir.shards", "1", "--queued.max.request.bytes", "16777216"]);
     broker.client().create("t", 1);
     let bytes = batch(10, 90_000);
     let mut waiting = Vec::new();
@@ -482,7 +463,6 @@ fn check_responsive_during(what: &str, broker: &Broker, work: impl FnOnce()) -> 
     let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let stopped = std::sync::Arc::clone(&stop);
     let mut innocent = broker.client();
-    innocent.stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let watcher = runtime::thread::spawn("innocent", None, move || {
         let mut longest = Duration::ZERO;
         while !stopped.load(std::sync::atomic::Ordering::Relaxed) {
@@ -506,9 +486,8 @@ fn check_responsive_during(what: &str, broker: &Broker, work: impl FnOnce()) -> 
 
 #[test]
 fn broker_stays_responsive_while_creating_and_deleting_many_partitions() {
-    let broker = Broker::start(&["--weir.shards", "1"]);
+    let broker = start_broker(&["--weir.shards", "1"]);
     let mut client = broker.client();
-    client.stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     retry_up_to_three_times(|_| {
         let created = ["a", "b"]
             .map(|name| check_responsive_during("made", &broker, || client.create(name, 10_000)));
@@ -536,7 +515,7 @@ fn send_without_reading(broker: &Broker, requests: usize) -> Client {
 #[test]
 fn clients_that_do_not_read_do_not_block_responses_to_others() {
     let args = ["--weir.shards", "1", "--weir.queued.max.answer.bytes", "8388608"];
-    let broker = Broker::start(&args);
+    let broker = start_broker(&args);
     let mut client = broker.client();
     client.stream.set_read_timeout(Some(Duration::from_secs(40))).unwrap();
     for topic in ["a", "b", "c", "d"] {
@@ -561,7 +540,7 @@ fn clients_that_do_not_read_do_not_block_responses_to_others() {
 
 #[test]
 fn produces_behind_unread_responses_do_not_exhaust_request_memory() {
-    let broker = Broker::start(&["--weir.shards", "1", "--queued.max.request.bytes", "8388608"]);
+    let broker = start_broker(&["--weir.shards", "1", "--queued.max.request.bytes", "8388608"]);
     let mut client = broker.client();
     client.stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     client.create("t", 1);
@@ -591,7 +570,7 @@ fn produces_behind_unread_responses_do_not_exhaust_request_memory() {
 
 #[test]
 fn metadata_requests_behind_parked_fetch_do_not_block_other_clients() {
-    let broker = Broker::start(&["--weir.shards", "1"]);
+    let broker = start_broker(&["--weir.shards", "1"]);
     let mut client = broker.client();
     client.stream.set_read_timeout(Some(Duration::from_secs(40))).unwrap();
     client.create("t", 1);
@@ -630,7 +609,7 @@ fn pipeline_behind_parked_fetch(
 
 #[test]
 fn small_requests_behind_parked_fetch_do_not_block_other_clients() {
-    let broker = Broker::start(&["--weir.shards", "1", "--queued.max.request.bytes", "16777216"]);
+    let broker = start_broker(&["--weir.shards", "1", "--queued.max.request.bytes", "16777216"]);
     broker.client().create("t", 1);
     let heartbeat = |client: &mut Client| {
         let request = HeartbeatRequest { group_id: "g".repeat(15_000), ..Default::default() };
@@ -645,7 +624,7 @@ fn small_requests_behind_parked_fetch_do_not_block_other_clients() {
 #[test]
 fn responses_behind_parked_fetch_do_not_exhaust_response_memory() {
     let args = ["--weir.shards", "1", "--weir.queued.max.answer.bytes", "8388608"];
-    let broker = Broker::start(&args);
+    let broker = start_broker(&args);
     let mut client = broker.client();
     client.stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     client.create("t", 1);
@@ -664,7 +643,7 @@ fn responses_behind_parked_fetch_do_not_exhaust_response_memory() {
 
 #[test]
 fn disconnect_frees_connection_slot_despite_parked_fetch() {
-    let broker = Broker::start(&["--weir.shards", "1", "--max.connections", "40"]);
+    let broker = start_broker(&["--weir.shards", "1", "--max.connections", "40"]);
     broker.client().create("t", 1);
     let bytes = batch(1, 100);
     for _ in 0..3 {
@@ -682,7 +661,7 @@ fn disconnect_frees_connection_slot_despite_parked_fetch() {
 #[test]
 fn slow_reader_is_not_disconnected_under_response_memory_pressure() {
     let args = ["--weir.shards", "1", "--weir.queued.max.answer.bytes", "16777216"];
-    let broker = Broker::start(&args);
+    let broker = start_broker(&args);
     let mut client = broker.client();
     client.create("t", 8);
     let bytes = batch(10, 90_000);

@@ -1,12 +1,10 @@
 //! The audit log: its events, its rotation, and a destination that does not keep up.
 
-use crate::common::logged::{Logged, refusal, serve, temporary};
-use crate::common::{Client, batch, fetch_all, free_port};
-use crate::oauth_provider::until;
+use crate::common::{BrokerExt, Client, batch, fetch_all, refusal, serve, temporary};
 use model::ErrorCode;
 use serde_json::Value;
 use std::path::Path;
-use testkit::Command;
+use testkit::{Broker, Command, eventually, free_port};
 
 const SECURED: [&str; 7] = [
     "--listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
@@ -18,12 +16,12 @@ const SECURED: [&str; 7] = [
     "--weir.log.level=error",
 ];
 
-fn command(dir: &Path, destination: &Path, more: &[&str]) -> Command {
+fn command(dir: &Path, destination: &Path, more: &[&str]) -> Broker {
     let file = format!("--weir.audit.log.file={}", destination.display());
-    serve(&[], &dir.join("data"), &[&[&file, "--weir.shards=2"], more].concat())
+    serve(&dir.join("data"), &[&[&file, "--weir.shards=2"], more].concat())
 }
 
-fn client_of(broker: &Logged, user: &str) -> Client {
+fn client_of(broker: &Broker, user: &str) -> Client {
     let mut client = broker.client();
     assert_eq!(client.authenticate(user, "hunter2"), ErrorCode::None);
     client
@@ -42,7 +40,7 @@ pub(crate) fn events(file: &Path, kind: &str, fields: &[&str]) -> Vec<String> {
     parsed.filter(|event| event["event"] == kind).map(shown).collect()
 }
 
-fn metric(broker: &Logged, name: &str) -> u64 {
+fn metric(broker: &Broker, name: &str) -> u64 {
     let page = broker.metrics();
     page.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().parse().unwrap()
 }
@@ -51,7 +49,7 @@ fn metric(broker: &Logged, name: &str) -> u64 {
 fn every_kind_of_audit_event_is_recorded_whatever_the_log_level() {
     let dir = temporary();
     let file = dir.path().join("audit.log");
-    let mut broker = Logged::start(command(dir.path(), &file, &SECURED));
+    let mut broker = command(dir.path(), &file, &SECURED).start();
     client_of(&broker, "boss").create("t", 1);
     for _ in 0..6 {
         assert_eq!(client_of(&broker, "boss").produce("t", -1, &batch(1, 10)).unwrap().0, 0);
@@ -62,8 +60,7 @@ fn every_kind_of_audit_event_is_recorded_whatever_the_log_level() {
     }
     let forged = "x\" event=denial\n\u{1b}";
     assert_ne!(broker.client().authenticate(forged, "hunter2"), ErrorCode::None);
-    runtime::process::terminate(broker.child.id());
-    assert!(broker.child.wait().unwrap().success());
+    assert!(broker.terminate().unwrap().success());
     let access = ["principal", "operation", "resource"];
     assert_eq!(events(&file, "first_access", &access), ["User:boss Create t", "User:boss Write t"]);
     assert_eq!(events(&file, "denial", &access), ["User:intern Write t"; 30]);
@@ -77,11 +74,11 @@ fn every_kind_of_audit_event_is_recorded_whatever_the_log_level() {
 fn audit_log_records_access_without_an_authorizer_and_is_recreated_after_a_rename() {
     let dir = temporary();
     let (file, rotated) = (dir.path().join("audit.log"), dir.path().join("audit.log.1"));
-    let broker = Logged::start(command(dir.path(), &file, &[]));
+    let mut broker = command(dir.path(), &file, &[]).start();
     let (mut client, access) = (broker.client(), ["principal", "operation", "resource"]);
     client.create("t", 1);
     client.produce("t", -1, &batch(1, 10)).unwrap();
-    until("the write is recorded", || events(&file, "first_access", &access).len() == 2);
+    eventually("the write is recorded", || events(&file, "first_access", &access).len() == 2);
     std::fs::rename(&file, &rotated).unwrap();
     fetch_all(&mut client, 0, 0);
     broker.stop();
@@ -100,8 +97,8 @@ fn the_controller_records_the_access_of_a_forwarded_request() {
     );
     let file = dir.path().join("audit.log");
     let flags = [&listeners, "--process.roles=broker,controller"];
-    let node = Logged::start(command(dir.path(), &file, &flags));
-    node.client().with_long_timeout().create("t", 1);
+    let mut node = command(dir.path(), &file, &flags).start();
+    node.client().create("t", 1);
     node.stop();
     let accesses = events(&file, "first_access", &["api", "operation", "resource"]);
     assert!(accesses.contains(&"CreateTopics Create t".to_owned()), "{accesses:?}");
@@ -113,14 +110,15 @@ fn a_stalled_or_full_destination_drops_and_counts_events_but_delays_no_request()
     let pipe = dir.path().join("pipe");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     for destination in [&pipe, Path::new("/dev/full")] {
-        let broker = Logged::start(command(temporary().path(), destination, &SECURED[..6]));
+        let home = temporary();
+        let broker = command(home.path(), destination, &SECURED[..6]).start();
         let (mut intern, name) = (client_of(&broker, "intern"), "x".repeat(2000));
-        until("events are dropped", || {
+        eventually("events are dropped", || {
             assert!((0..500).all(|_| intern.produce(&name, -1, &batch(1, 10)).unwrap().0 == 29));
             metric(&broker, "weir_audit_events_dropped_total") > 0
         });
         let warnings = || broker.log().matches("The audit log cannot be written").count();
-        until("the warning", || destination == pipe || warnings() > 0);
+        eventually("the warning", || destination == pipe || warnings() > 0);
         assert_eq!(warnings(), usize::from(destination != pipe));
     }
 }

@@ -2,9 +2,8 @@
 //! connection, without affecting other clients. A bad directory or flag must produce one clear
 //! error line and an exit code.
 
-use crate::common::{Broker, Client, batch, body, weir};
+use crate::common::{BrokerExt, Client, batch, body, small_broker, start_broker, temporary};
 use model::{TopicId, crc32c};
-use runtime::fs::TemporaryDir;
 use std::time::Duration;
 use wire::ApiKey;
 use wire::api_key::APIS;
@@ -15,8 +14,8 @@ use wire::messages::{
 };
 
 fn exit_code_and_stderr(args: &[&str]) -> (i32, String) {
-    let output = weir(args).output().unwrap();
-    (output.status.code().unwrap(), String::from_utf8_lossy(&output.stderr).into_owned())
+    let error = small_broker(args).try_start().unwrap_err();
+    (error.code.unwrap(), error.log)
 }
 
 fn with_valid_crc(mut bytes: Vec<u8>) -> Vec<u8> {
@@ -27,7 +26,7 @@ fn with_valid_crc(mut bytes: Vec<u8>) -> Vec<u8> {
 
 #[test]
 fn malformed_frames_close_their_connection_and_no_other() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut bystander = broker.client();
     bystander.create("t", 3);
     let counts = |count: [u8; 4]| {
@@ -57,7 +56,7 @@ fn malformed_frames_close_their_connection_and_no_other() {
 
 #[test]
 fn garbage_request_to_any_api_does_not_affect_other_clients() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut bystander = broker.client();
     bystander.create("t", 1);
     let mut state = 0x2545_f491_4f6c_dd1d_u64;
@@ -86,7 +85,7 @@ fn garbage_request_to_any_api_does_not_affect_other_clients() {
 
 #[test]
 fn unsupported_api_versions_request_returns_supported_ranges() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     let frame =
         client.frame(ApiKey::ApiVersions, 4, |out| ApiVersionsRequest::default().encode(out, 4));
@@ -102,7 +101,7 @@ fn unsupported_api_versions_request_returns_supported_ranges() {
 
 #[test]
 fn invalid_batch_gets_its_error_code_and_connection_stays_open() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 1);
     let good = batch(3, 100);
@@ -140,7 +139,7 @@ fn invalid_batch_gets_its_error_code_and_connection_stays_open() {
 
 #[test]
 fn pipelined_requests_get_responses_in_order_across_shards() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 5);
     let good = batch(2, 50);
@@ -193,7 +192,7 @@ fn fetch_frame(
 
 #[test]
 fn parked_fetch_completes_on_append_by_topic_name_or_id_on_every_shard() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut producer = broker.client();
     producer.create("t", 4);
     let topic = MetadataRequestTopic { name: Some("t".to_owned()), ..Default::default() };
@@ -206,7 +205,7 @@ fn parked_fetch_completes_on_append_by_topic_name_or_id_on_every_shard() {
         let mut consumer = broker.client();
         let requests: Vec<_> =
             (0..4).map(|p| FetchPosition { partition: p, offset: offsets[p as usize] }).collect();
-        let frame = fetch_frame(&mut consumer, version, id, &requests, 60_000);
+        let frame = fetch_frame(&mut consumer, version, id, &requests, 600_000);
         consumer.send(&frame);
         std::thread::sleep(Duration::from_millis(50));
         let records = batch(1, 30);
@@ -228,7 +227,7 @@ fn parked_fetch_completes_on_append_by_topic_name_or_id_on_every_shard() {
     let mut consumer = broker.client();
     let requests =
         [FetchPosition { partition: 0, offset: 99 }, FetchPosition { partition: 9, offset: 0 }];
-    let frame = fetch_frame(&mut consumer, 12, id, &requests, 60_000);
+    let frame = fetch_frame(&mut consumer, 12, id, &requests, 600_000);
     consumer.send(&frame);
     let payload = consumer.receive().unwrap();
     let mut errors = Vec::new();
@@ -239,8 +238,8 @@ fn parked_fetch_completes_on_append_by_topic_name_or_id_on_every_shard() {
 
 #[test]
 fn declared_frame_size_uses_no_memory_until_bytes_arrive() {
-    let broker = Broker::start(&[]);
-    let pid = broker.child.id();
+    let broker = start_broker(&[]);
+    let pid = broker.pid();
     let before = runtime::process::usage(pid).unwrap().resident_bytes;
     let mut clients: Vec<_> = (0..20).map(|_| broker.client()).collect();
     for client in &mut clients {
@@ -254,8 +253,8 @@ fn declared_frame_size_uses_no_memory_until_bytes_arrive() {
 
 #[test]
 fn idle_connection_uses_less_than_64_kib() {
-    let broker = Broker::start(&[]);
-    let pid = broker.child.id();
+    let broker = start_broker(&[]);
+    let pid = broker.pid();
     broker.client().create("t", 1);
     let before = runtime::process::usage(pid).unwrap().resident_bytes;
     let open: Vec<Client> = (0..300)
@@ -273,14 +272,14 @@ fn idle_connection_uses_less_than_64_kib() {
 
 #[test]
 fn bad_data_directory_or_flag_makes_the_broker_exit_with_an_explanation() {
-    let broker = Broker::start(&[]);
-    let dir = broker.dir.path().to_str().unwrap();
+    let broker = start_broker(&[]);
+    let dir = broker.data().to_str().unwrap();
     let (code, text) = exit_code_and_stderr(&["--data-dir", dir, "--listen", "127.0.0.1:0"]);
     assert!(code == 1 && text.contains("in use by another running broker"), "{code} {text}");
     // The log may first report the I/O back end and the sizes that the broker has chosen.
     let errors = text.trim().lines().filter(|line| !line.contains(" INFO "));
     assert_eq!(errors.count(), 1, "one line: {text}");
-    let other = TemporaryDir::new(&std::env::temp_dir(), "weir-bad-dir").unwrap();
+    let other = temporary();
     let path = other.path().to_str().unwrap();
     let (code, text) = exit_code_and_stderr(&["--data-dir", path, "--listen", &broker.address]);
     assert!(code == 1 && text.contains("cannot listen"), "{code} {text}");

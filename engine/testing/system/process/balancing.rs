@@ -2,9 +2,11 @@
 //! racks, load and a lost broker.
 
 use crate::cluster_health::health;
-use crate::produce_consume::{Running, failure, rows, text, until};
-use crate::three_nodes::ThreeNodes;
+use crate::common::BrokerExt;
+use crate::produce_consume::{Running, failure, rows, text};
+use crate::three_nodes::three_nodes;
 use serde_json::{Value, json};
+use testkit::eventually;
 
 fn replicas(at: &str, topic: &str) -> Vec<Value> {
     let all = rows(at, &format!("cluster partitions {topic}"));
@@ -13,11 +15,11 @@ fn replicas(at: &str, topic: &str) -> Vec<Value> {
 
 #[test]
 fn balance_shows_and_moves_the_large_replica_and_keeps_foreign_throttles() {
-    let nodes = ThreeNodes::start_unfenced(&[]);
-    let at = &nodes.brokers[0];
+    let cluster = three_nodes(&[]);
+    let at = &cluster.nodes[0].address;
     text(at, "topic create big -p 2 -r 1", "");
     let on_first = |partition| json!({"topic": "big", "partition": partition, "replicas": [1]});
-    let file = nodes.dir.path().join("plan.json");
+    let file = cluster.nodes[0].home().join("plan.json");
     std::fs::write(
         &file,
         json!({"version": 1, "partitions": [on_first(0), on_first(1)]}).to_string(),
@@ -27,7 +29,7 @@ fn balance_shows_and_moves_the_large_replica_and_keeps_foreign_throttles() {
     text(at, &format!("cluster reassign verify {} --wait", file.display()), "");
     let records = format!("{}\n", "x".repeat(9_999)).repeat(100);
     (0..2).for_each(|index| _ = text(at, &format!("produce big --partition {index}"), &records));
-    until("health warns, and still exits with 0", || {
+    eventually("health warns, and still exits with 0", || {
         let (code, checks) = health(at);
         code == Some(0) && checks.contains("imbalanced-brokers=warning")
     });
@@ -44,7 +46,7 @@ fn balance_shows_and_moves_the_large_replica_and_keeps_foreign_throttles() {
     text(at, &format!("config set broker 1 {throttle}.rate=7000000"), "");
     text(at, "cluster balance --execute --throttle 5MB", "");
     assert_eq!(replicas(at, "big").iter().filter(|ids| **ids == json!([1])).count(), 1);
-    until("only the operator's throttles are left", || {
+    eventually("only the operator's throttles are left", || {
         let resources = ["topic big", "broker 1", "broker 2", "broker 3"];
         let mut all: Vec<Value> =
             resources.iter().flat_map(|one| rows(at, &format!("config describe {one}"))).collect();
@@ -55,8 +57,8 @@ fn balance_shows_and_moves_the_large_replica_and_keeps_foreign_throttles() {
 
 #[test]
 fn internal_topics_lose_replicas_only_on_request_and_a_watcher_drains_a_cordoned_broker() {
-    let nodes = ThreeNodes::start_unfenced(&["--offsets.topic.num.partitions=3"]);
-    let at = &nodes.brokers[0];
+    let cluster = three_nodes(&["--offsets.topic.num.partitions=3"]);
+    let at = &cluster.nodes[0].address;
     text(at, "group reset-offsets g -t t --to-earliest --execute", "");
     let factors = |topic| {
         replicas(at, topic).iter().map(|ids| ids.as_array().unwrap().len()).collect::<Vec<_>>()
@@ -71,13 +73,13 @@ fn internal_topics_lose_replicas_only_on_request_and_a_watcher_drains_a_cordoned
     assert_eq!(factors("__consumer_offsets"), [2; 3]);
     let _watcher = Running::start(at, "cluster balance --watch --interval 1s");
     text(at, "config set broker 3 cordoned.log.dirs=*", "");
-    until("broker 3 is drained", || rows(at, "cluster brokers")[2]["replicas"] == 0);
+    eventually("broker 3 is drained", || rows(at, "cluster brokers")[2]["replicas"] == 0);
 }
 
 #[test]
 fn watcher_cancels_its_own_move_to_a_cordoned_broker_and_leaves_no_rate_behind() {
-    let nodes = ThreeNodes::start_unfenced(&["--offsets.topic.num.partitions=1"]);
-    let at = &nodes.brokers[0];
+    let cluster = three_nodes(&["--offsets.topic.num.partitions=1"]);
+    let at = &cluster.nodes[0].address;
     text(at, "topic create big -p 1 -r 1", "");
     text(at, "produce big", &format!("{}\n", "x".repeat(9_999)).repeat(500));
     let holder = replicas(at, "big")[0][0].clone();
@@ -86,12 +88,12 @@ fn watcher_cancels_its_own_move_to_a_cordoned_broker_and_leaves_no_rate_behind()
         &format!("cluster balance --watch --interval 1s --throttle 1kB --without {holder}"),
     );
     let target = || rows(at, "cluster reassign verify").first().map(|row| row["adding"][0].clone());
-    until("the slow move has started", || target().is_some());
+    eventually("the slow move has started", || target().is_some());
     let first = target().unwrap();
     text(at, &format!("config set broker {first} cordoned.log.dirs=*"), "");
-    until("the move has another target", || target().is_some_and(|now| now != first));
+    eventually("the move has another target", || target().is_some_and(|now| now != first));
     text(at, "topic delete big", "");
-    until("no rate is left", || {
+    eventually("no rate is left", || {
         (1..=3)
             .all(|id| !text(at, &format!("config describe broker {id}"), "").contains("throttled"))
     });
@@ -99,21 +101,22 @@ fn watcher_cancels_its_own_move_to_a_cordoned_broker_and_leaves_no_rate_behind()
 
 #[test]
 fn produce_that_waits_while_its_topic_is_deleted_gets_no_storage_error() {
-    let nodes = ThreeNodes::start_unfenced(&["--broker.session.timeout.ms=60000"]);
-    let at = &nodes.brokers.join(",");
+    let cluster = three_nodes(&["--broker.session.timeout.ms=60000"]);
+    let at = &cluster.bootstrap_servers();
     let leader = rows(at, "cluster partitions t")[0]["leader"].as_u64().unwrap() as usize - 1;
     let active =
         rows(at, "cluster describe").into_iter().find(|row| row["name"] == "active controller");
     let controller = active.unwrap()["value"].as_u64().unwrap() as usize - 1;
-    let mut client = crate::common::Client::connect(&nodes.brokers[leader]).with_long_timeout();
-    nodes.freeze((0..3).find(|index| ![leader, controller].contains(index)).unwrap());
+    let mut client = cluster.nodes[leader].client();
+    let follower = (0..3).find(|index| ![leader, controller].contains(index)).unwrap();
+    runtime::process::pause(cluster.nodes[follower].pid());
     let frame = client.produce_frame("t", -1, &[(0, &crate::common::batch(1, 10))]);
     client.send(&frame);
-    let page = || crate::monitoring::page(nodes.metrics[leader], "/metrics/groups");
-    until("the record is appended", || {
+    let page = || crate::monitoring::page(&cluster.nodes[leader], "/metrics/groups");
+    eventually("the record is appended", || {
         crate::monitoring::sum(&page(), "weir_partition_bytes{topic=\"t\"") > 0.0
     });
-    text(&nodes.brokers[controller], "topic delete t", "");
+    text(&cluster.nodes[controller].address, "topic delete t", "");
     let error = client.read_produce_response().unwrap()[0].1;
     assert_eq!(error, model::ErrorCode::NotLeaderOrFollower as i16);
 }

@@ -1,28 +1,29 @@
 //! Tests replication through the bucket on three nodes in three racks, with the fake S3 server.
 
-use crate::common::Broker;
+use crate::common::start_broker;
 use crate::monitoring::{page, sum};
-use crate::produce_consume::{failure, text, until};
-use crate::three_nodes::ThreeNodes;
+use crate::produce_consume::{failure, text};
+use crate::three_nodes::three_nodes;
 use object_store::fake::{FakeThread, Fault, Operation};
 use std::time::Duration;
+use testkit::{Cluster, eventually};
 
 const ON: &str = "weir.remote.replication.enable=true";
 
-fn start(store: &FakeThread, more: &[&str]) -> ThreeNodes {
+fn start(store: &FakeThread, more: &[&str]) -> Cluster {
     let flags: Vec<String> =
         store.settings("weir").iter().map(|(name, value)| format!("--{name}={value}")).collect();
-    ThreeNodes::start_unfenced(&[&Vec::from_iter(flags.iter().map(String::as_str)), more].concat())
+    three_nodes(&[&Vec::from_iter(flags.iter().map(String::as_str)), more].concat())
 }
 
 #[test]
 fn setting_is_rejected_by_name_without_a_store_or_racks() {
-    let (store, alone) = (FakeThread::start(), Broker::start(&[]));
+    let (store, alone) = (FakeThread::start(), start_broker(&[]));
     let why = failure(&alone.address, &format!("topic create u -c {ON}"), "");
     assert!(why.contains(ON) && why.contains("weir.remote.storage.url"), "{why}");
-    let nodes = start(&store, &["--broker.rack=same"]);
+    let cluster = start(&store, &["--broker.rack=same"]);
     for command in [format!("topic create u -c {ON}"), format!("config set topic t {ON}")] {
-        let why = failure(&nodes.brokers[0], &command, "");
+        let why = failure(&cluster.nodes[0].address, &command, "");
         assert!(why.contains(ON) && why.contains("broker.rack"), "{why}");
     }
 }
@@ -30,19 +31,19 @@ fn setting_is_rejected_by_name_without_a_store_or_racks() {
 #[test]
 fn busy_topic_uses_the_bucket_and_falls_back_while_the_store_hangs() {
     let store = FakeThread::start();
-    let nodes =
+    let cluster =
         start(&store, &["--broker.rack=rack-{id}", "--weir.remote.replication.min.bytes=20000"]);
-    let at = &nodes.brokers[0];
+    let at = &cluster.nodes[0].address;
     text(at, &format!("topic create big -p 2 -r 3 -c min.insync.replicas=3 -c {ON}"), "");
     let total = |series: &str| {
-        nodes.metrics.iter().map(|port| sum(&page(*port, "/metrics"), series)).sum::<f64>()
+        cluster.nodes.iter().map(|node| sum(&page(node, "/metrics"), series)).sum::<f64>()
     };
     let through =
         |path: &str| total(&format!("weir_remote_replication_bytes_total{{path=\"{path}\""));
     let (records, mut written) = (format!("{}\n", "x".repeat(999)).repeat(100), 0);
     let mut write_until = |what: &str, path: &str| {
         let before = through(path);
-        until(what, || {
+        eventually(what, || {
             text(at, "produce big", &records);
             written += 1;
             through(path) > before + 500_000.0

@@ -1,12 +1,13 @@
 //! Tests the client commands, such as `weir cluster health`, while a cluster loses one node and
 //! then its quorum.
 
-use crate::common::Broker;
+use crate::common::start_broker;
 use crate::monitoring::get;
-use crate::produce_consume::{Running, numbers, text, until};
-use crate::three_nodes::ThreeNodes;
+use crate::produce_consume::{Running, numbers, text};
+use crate::three_nodes::three_nodes;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
+use testkit::{Cluster, eventually};
 
 /// Runs `weir cluster health`, and returns its exit code and each check as `name=status`.
 pub(crate) fn health(address: &str) -> (Option<i32>, String) {
@@ -18,7 +19,7 @@ pub(crate) fn health(address: &str) -> (Option<i32>, String) {
 
 #[test]
 fn a_standalone_broker_is_healthy() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let (code, checks) = health(&broker.address);
     assert_eq!((code, checks.matches("=ok").count()), (Some(0), 11), "{checks}");
     let listing = Running::start(&broker.address, "cluster brokers").finish(b"");
@@ -27,19 +28,20 @@ fn a_standalone_broker_is_healthy() {
 
 #[test]
 fn records_survive_a_failover_and_health_names_each_fault() {
-    let mut nodes = ThreeNodes::start(&[]);
-    let (brokers, all) = (nodes.brokers.clone(), nodes.brokers.join(","));
-    until("the new cluster is healthy", || brokers.iter().all(|one| health(one).0 == Some(0)));
+    let mut cluster = three_nodes(&[]);
+    let brokers: Vec<_> = cluster.nodes.iter().map(|node| node.address.clone()).collect();
+    let all = cluster.bootstrap_servers();
+    eventually("the new cluster is healthy", || brokers.iter().all(|one| health(one).0 == Some(0)));
     let partitions: Value =
         serde_json::from_str(&text(&all, "cluster partitions t --format json", "")).unwrap();
     let leader = partitions[0]["leader"].as_u64().unwrap() as usize - 1;
 
     let mut producer = Running::start(&brokers[leader], "produce t --timeout 2m");
     let mut consumer = Running::start(&brokers[leader], "consume t -f -n 200 --timeout 2m");
-    let mut consumed = BufReader::new(consumer.child().stdout.take().unwrap()).lines();
-    producer.child().stdin.as_mut().unwrap().write_all(numbers(0..100).as_bytes()).unwrap();
+    let mut consumed = BufReader::new(consumer.0.stdout.take().unwrap()).lines();
+    producer.0.stdin.as_mut().unwrap().write_all(numbers(0..100).as_bytes()).unwrap();
     let mut lines: Vec<String> = consumed.by_ref().take(100).map(Result::unwrap).collect();
-    nodes.kill(leader);
+    cluster.kill(leader);
     let produced = producer.finish(numbers(100..200).as_bytes());
     assert!(produced.status.success(), "{produced:?}");
     lines.extend(consumed.map(Result::unwrap));
@@ -50,10 +52,10 @@ fn records_survive_a_failover_and_health_names_each_fault() {
                     offline-partitions=ok under-min-isr-partitions=ok \
                     under-replicated-partitions=failed log-directories=ok corrupt-records=ok \
                     overdue-scrubs=ok rack-violations=ok imbalanced-brokers=ok ";
-    until(one_down, || health(survivor) == (Some(1), one_down.to_owned()));
+    eventually(one_down, || health(survivor) == (Some(1), one_down.to_owned()));
 
-    nodes.kill((leader + 2) % 3);
-    until("the lost quorum is reported", || {
+    cluster.kill((leader + 2) % 3);
+    eventually("the lost quorum is reported", || {
         let (code, checks) = health(survivor);
         code == Some(1) && checks.starts_with("controller=failed")
     });
@@ -72,7 +74,7 @@ fn records_survive_a_failover_and_health_names_each_fault() {
 
 #[test]
 fn group_lag_counts_partitions_without_an_offset_or_a_consumer() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     text(&broker.address, "topic create t -p 3", "");
     text(&broker.address, "group reset-offsets g --topic t:0 --to-earliest --execute", "");
     let rows: Value =
@@ -85,40 +87,41 @@ fn group_lag_counts_partitions_without_an_offset_or_a_consumer() {
 
 #[test]
 fn a_slow_reassignment_shows_progress_and_is_not_unhealthy() {
-    let nodes = ThreeNodes::start(&[]);
-    let at = &nodes.brokers[0];
+    let cluster = three_nodes(&[]);
+    let at = &cluster.nodes[0].address;
     text(at, "topic create moved -p 1 -r 1", "");
     text(at, "produce moved", &format!("{}\n", "x".repeat(100_000)).repeat(100));
     let partitions: Value =
         serde_json::from_str(&text(at, "cluster partitions moved --format json", "")).unwrap();
     let target = partitions[0]["leader"].as_u64().unwrap() % 3 + 1;
-    let plan = nodes.dir.path().join("plan.json");
+    let plan = cluster.nodes[0].home().join("plan.json");
     let moves = json!({"partitions": [{"topic": "moved", "partition": 0, "replicas": [target]}]});
     std::fs::write(&plan, moves.to_string()).unwrap();
     text(at, &format!("cluster reassign execute {} --throttle 1KiB", plan.display()), "");
 
     let mut waiting = Running::start(at, "cluster reassign verify --wait");
-    let lines = BufReader::new(waiting.child().stderr.take().unwrap()).lines();
+    let lines = BufReader::new(waiting.0.stderr.take().unwrap()).lines();
     assert!(lines.map(Result::unwrap).take(20).any(|line| line.contains("MB left to copy")));
-    until("a reassignment is no fault", || health(at).0 == Some(0));
+    eventually("a reassignment is no fault", || health(at).0 == Some(0));
 }
 
 #[test]
 fn insyncz_fails_while_a_restarted_broker_is_ready_but_outside_the_isr() {
-    let mut nodes = ThreeNodes::start(&[]);
-    let (at, port) = (nodes.brokers[0].clone(), nodes.metrics[2]);
-    let status = |route| get(port, route).map(|(status, _)| status);
-    until("the new node is in sync", || status("/insyncz") == Some(200));
-    nodes.kill(2);
+    let mut cluster = three_nodes(&[]);
+    let at = cluster.nodes[0].address.clone();
+    let status = |cluster: &Cluster, route| get(&cluster.nodes[2], route).map(|(status, _)| status);
+    eventually("the new node is in sync", || status(&cluster, "/insyncz") == Some(200));
+    cluster.kill(2);
     text(&at, "produce t --timeout 2m", &format!("{}\n", "x".repeat(100_000)).repeat(100));
     text(&at, "config set topic t follower.replication.throttled.replicas=*", "");
     text(&at, "config set broker 3 follower.replication.throttled.rate=1024", "");
-    nodes.restart(2);
-    until("the restarted node is ready", || status("/readyz") == Some(200));
-    let (code, reason) = get(port, "/insyncz").unwrap();
+    cluster.nodes[2].restart();
+    eventually("the restarted node is ready", || status(&cluster, "/readyz") == Some(200));
+    let (code, reason) = get(&cluster.nodes[2], "/insyncz").unwrap();
     assert!(code == 503 && reason.contains("1 replicas are outside the ISR"), "{reason}");
     text(&at, "config unset topic t follower.replication.throttled.replicas", "");
-    until("the node has caught up", || status("/insyncz") == Some(200));
-    let behind = text(&nodes.brokers[2], "cluster partitions --under-replicated --format json", "");
+    eventually("the node has caught up", || status(&cluster, "/insyncz") == Some(200));
+    let behind =
+        text(&cluster.nodes[2].address, "cluster partitions --under-replicated --format json", "");
     assert_eq!(behind.trim(), "[]");
 }

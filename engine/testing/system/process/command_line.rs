@@ -1,22 +1,16 @@
 //! Tests of the `weir` command line: error messages for incorrect usage, and handling of Kafka's
 //! config files and directories.
 
-use crate::common::weir;
-use runtime::fs::TemporaryDir;
-use std::io::{BufRead, BufReader, Read};
+use crate::common::{WEIR, default_broker, small_broker, temporary};
 use std::path::Path;
 use std::process::Stdio;
-use testkit::Command;
+use testkit::{Command, StartError};
 
 /// Runs `weir` to completion and returns its exit code and stderr.
 fn exit_code_and_stderr(args: &[&str]) -> (Option<i32>, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
+    let mut command = Command::new(WEIR);
     let output = command.args(args).stdin(Stdio::null()).output().unwrap();
     (output.status.code(), String::from_utf8(output.stderr).unwrap())
-}
-
-fn temporary() -> TemporaryDir {
-    TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap()
 }
 
 #[test]
@@ -55,19 +49,12 @@ fn log_dir_with_foreign_files_is_rejected_and_unchanged() {
         let data = dir.path().join(format!("with-{name}"));
         std::fs::create_dir(&data).unwrap();
         std::fs::write(data.join(name), "").unwrap();
-        let args = ["--log.dirs", data.to_str().unwrap(), "--listen", "127.0.0.1:0"];
-        let mut child = weir(&args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        assert_eq!(line.starts_with("listening on"), is_taken, "{name}");
-        if !is_taken {
-            let mut message = String::new();
-            child.stderr.take().unwrap().read_to_string(&mut message).unwrap();
-            assert!(message.contains(name) && message.contains("empty directory"), "{message}");
+        let started = small_broker(&[]).log_dirs(&data).try_start();
+        assert_eq!(started.is_ok(), is_taken, "{name}");
+        if let Err(StartError { log, .. }) = started {
+            assert!(log.contains(name) && log.contains("empty directory"), "{log}");
             assert_eq!(names(&data), [name]);
         }
-        let _ = child.kill();
-        let _ = child.wait();
     }
 }
 
@@ -86,15 +73,13 @@ fn broker_starts_from_kafka_server_properties() {
     std::fs::write(&file, text).unwrap();
     let args =
         ["--config", file.to_str().unwrap(), "--num.partitions", "3", "--log.roll.hours", "2"];
-    let mut child = weir(&args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut line = String::new();
-    BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-    let address = line.trim().strip_prefix("listening on ").expect("the broker starts").to_owned();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
-    let described =
-        command.args(["config", "-b", &address, "describe", "broker", "7"]).output().unwrap();
-    runtime::process::terminate(child.id());
-    assert!(child.wait().unwrap().success());
+    let mut broker = small_broker(&args).start();
+    let mut command = Command::new(WEIR);
+    let described = command
+        .args(["config", "-b", &broker.address, "describe", "broker", "7"])
+        .output()
+        .unwrap();
+    let message = broker.stop();
     let described = String::from_utf8(described.stdout).unwrap();
     for (name, value) in
         [("log.retention.ms", "3600000"), ("log.roll.ms", "7200000"), ("num.partitions", "3")]
@@ -102,8 +87,7 @@ fn broker_starts_from_kafka_server_properties() {
         let row = described.lines().find(|line| line.starts_with(name));
         assert!(row.is_some_and(|row| row.contains(value)), "{described}");
     }
-    let mut message = String::new();
-    child.stderr.take().unwrap().read_to_string(&mut message).unwrap();
+
     assert!(
         message.contains("mean log.segment.bytes?") && !message.contains("num.io.threads"),
         "{message}"
@@ -113,28 +97,11 @@ fn broker_starts_from_kafka_server_properties() {
 
 #[test]
 fn broker_started_with_nohup_survives_sighup() {
-    let dir = temporary();
-    let data = dir.path().join("data");
-    let program = env!("CARGO_BIN_EXE_weir");
-    let line = format!(
-        "trap '' HUP; exec {program} serve --listeners 127.0.0.1:0 --log.dirs {}",
-        data.display()
-    );
-    let mut shell = Command::new("sh");
-    shell.args(["-c", &line]).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut broker = shell.spawn().unwrap();
-    let mut reported = BufReader::new(broker.stdout.take().unwrap());
-    let mut message = String::new();
-    reported.read_line(&mut message).unwrap();
-    assert!(message.starts_with("listening on "), "{message}");
-    let pid = broker.id().to_string();
-    let signal = |name: &str| {
-        assert!(Command::new("kill").args([name, &pid]).status().unwrap().success());
-    };
-    signal("-HUP");
+    let nohup = ["sh", "-c", "trap '' HUP; exec \"$0\" \"$@\""];
+    let mut broker = default_broker(&[]).launcher(&nohup).start();
+    broker.process().signal("HUP").unwrap();
     // The sleep is about ten times as long as a shutdown after SIGHUP would take.
     std::thread::sleep(std::time::Duration::from_secs(1));
-    assert!(broker.try_wait().unwrap().is_none(), "the broker ignores SIGHUP");
-    signal("-TERM");
-    assert!(broker.wait().unwrap().success());
+    assert!(broker.is_running(), "the broker ignores SIGHUP");
+    broker.stop();
 }

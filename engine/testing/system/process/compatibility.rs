@@ -1,17 +1,17 @@
 //! Responses by which tools tell a cluster from Kafka: API versions, disabled features, new topics,
 //! cordoned directories and reads on the controller listener.
 
-use crate::common::logged::{Logged, serve, temporary};
-use crate::common::{Broker, Client, batch, free_port};
+use crate::common::{BrokerExt, Client, batch, serve, start_broker, temporary};
 use crate::live_settings::{MODES, alter, change, set};
-use crate::produce_consume::{Running, failure, rows, text, until};
-use crate::three_nodes::ThreeNodes;
+use crate::produce_consume::{Running, failure, rows, text};
+use crate::three_nodes::three_nodes;
 use model::ErrorCode;
+use testkit::{HANG_TIMEOUT, eventually, free_address};
 use wire::messages::*;
 
 #[test]
 fn delegation_token_request_fails_as_on_a_kafka_broker_without_tokens() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     for version in 1..=3 {
         let response: CreateDelegationTokenResponse =
             broker.client().call(&CreateDelegationTokenRequest::default(), version);
@@ -21,7 +21,7 @@ fn delegation_token_request_fails_as_on_a_kafka_broker_without_tokens() {
 
 #[test]
 fn client_that_expects_another_cluster_or_node_is_told_to_bootstrap_again() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let metadata: MetadataResponse = broker.client().call(&MetadataRequest::default(), 12);
     let (own, other) = (metadata.cluster_id, Some("other".to_owned()));
     for (cluster_id, node_id, error) in
@@ -37,7 +37,7 @@ fn client_that_expects_another_cluster_or_node_is_told_to_bootstrap_again() {
 #[test]
 fn client_metrics_subscription_is_stored_and_survives_a_restart() {
     for mode in MODES {
-        let mut broker = Broker::start(mode);
+        let mut broker = start_broker(mode);
         for (name, value, error) in [
             ("metrics", "org.apache.kafka.producer.", ErrorCode::None),
             ("interval.ms", "5", ErrorCode::InvalidRequest),
@@ -49,7 +49,7 @@ fn client_metrics_subscription_is_stored_and_survives_a_restart() {
             );
         }
         broker.kill_and_restart();
-        let mut client = broker.client().with_long_timeout();
+        let mut client = broker.client();
         let listed: ListConfigResourcesResponse =
             client.call(&ListConfigResourcesRequest::default(), 0);
         assert_eq!(
@@ -68,7 +68,7 @@ fn client_metrics_subscription_is_stored_and_survives_a_restart() {
 fn cordoned_directory_gets_no_new_partition() {
     let dir = temporary();
     let [a, b] = ["a", "b"].map(|name| dir.path().join(name).display().to_string());
-    let broker = Logged::start(serve(&[], format!("{a},{b}").as_ref(), &[]));
+    let broker = serve(format!("{a},{b}").as_ref(), &[]).start();
     let at = &broker.address;
     assert!(
         failure(at, "config set broker 1 cordoned.log.dirs=/elsewhere", "")
@@ -92,12 +92,14 @@ fn cordoned_directory_gets_no_new_partition() {
 
 #[test]
 fn cordoned_broker_gets_no_new_replica_and_keeps_its_own() {
-    let nodes = ThreeNodes::start_unfenced(&[]);
-    let at = &nodes.brokers[2];
-    let dirs = nodes.data(2).display().to_string();
-    set(&mut Client::connect(at).with_long_timeout(), "3", "cordoned.log.dirs", Some(&dirs));
+    let cluster = three_nodes(&[]);
+    let at = &cluster.nodes[2].address;
+    let dirs = cluster.nodes[2].data().display().to_string();
+    set(&mut Client::connect(at), "3", "cordoned.log.dirs", Some(&dirs));
     let validate = "topic create u -p 1 -r 3 --dry-run";
-    until("the controller knows", || !Running::start(at, validate).finish(b"").status.success());
+    eventually("the controller knows", || {
+        !Running::start(at, validate).finish(b"").status.success()
+    });
     text(at, "topic create u -p 6 -r 2", "");
     assert!(failure(at, "cluster reassign plan --brokers 1,2,3", "").contains("cordoned"));
     let metadata: MetadataResponse = Client::connect(at).call(&MetadataRequest::default(), 12);
@@ -109,9 +111,8 @@ fn cordoned_broker_gets_no_new_replica_and_keeps_its_own() {
 
 #[test]
 fn first_writes_to_new_topics_get_no_storage_error() {
-    let nodes = ThreeNodes::start_unfenced(&[]);
-    let [mut admin, mut leader] =
-        [0, 1].map(|index| Client::connect(&nodes.brokers[index]).with_long_timeout());
+    let cluster = three_nodes(&[]);
+    let [mut admin, mut leader] = [0, 1].map(|index| cluster.nodes[index].client());
     for number in 0..20 {
         let name = format!("new-{number}");
         let assignments =
@@ -123,7 +124,7 @@ fn first_writes_to_new_topics_get_no_storage_error() {
         let began = std::time::Instant::now();
         while let Some((error @ 1.., _)) = leader.produce(&name, 1, &batch(1, 10)) {
             assert!([3, 6].contains(&error), "{name}: error {error}");
-            assert!(began.elapsed().as_secs() < 120, "{name} never gets a leader");
+            assert!(began.elapsed() < HANG_TIMEOUT, "{name} never gets a leader");
         }
         admin.receive().unwrap();
     }
@@ -137,8 +138,8 @@ fn first_writes_to_new_topics_get_no_storage_error() {
 
 #[test]
 fn controller_listener_describes_its_settings_and_the_acls() {
-    let controller = format!("127.0.0.1:{}", free_port());
-    let broker = Broker::start(&[
+    let controller = free_address();
+    let broker = start_broker(&[
         "--process.roles=broker,controller",
         "--listeners",
         &format!("127.0.0.1:0,CONTROLLER://{controller}"),
@@ -146,7 +147,7 @@ fn controller_listener_describes_its_settings_and_the_acls() {
         "--super.users=User:ANONYMOUS",
         "--num.partitions=7",
     ]);
-    broker.client().with_long_timeout().create("t", 1);
+    broker.client().create("t", 1);
     let mut client = Client::connect(&controller);
     assert_eq!(
         crate::live_settings::describe(&mut client, 4, "num.partitions").value.as_deref(),
@@ -189,10 +190,10 @@ fn controller_listener_describes_its_settings_and_the_acls() {
 
 #[test]
 fn listing_prints_the_healthy_brokers_and_names_the_one_that_hangs() {
-    let nodes = ThreeNodes::start_unfenced(&["--broker.session.timeout.ms=600000"]);
-    nodes.freeze(2);
+    let cluster = three_nodes(&["--broker.session.timeout.ms=600000"]);
+    runtime::process::pause(cluster.nodes[2].pid());
     for command in ["cluster directories", "group list", "group lag", "transaction list"] {
-        let output = Running::start(&nodes.brokers[0], command).finish(b"");
+        let output = Running::start(&cluster.nodes[0].address, command).finish(b"");
         let [shown, error] =
             [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
         assert!(!output.status.success() && error.contains("broker 3 at"), "{command}: {error}");
@@ -205,8 +206,8 @@ fn listing_prints_the_healthy_brokers_and_names_the_one_that_hangs() {
 
 #[test]
 fn verification_of_a_partition_outside_the_transaction_is_abortable_from_version_5() {
-    let broker = Broker::start(&[]);
-    let mut client = broker.client().with_long_timeout();
+    let broker = start_broker(&[]);
+    let mut client = broker.client();
     client.create("t", 1);
     let init = InitProducerIdRequest {
         transactional_id: Some("x".into()),
@@ -214,7 +215,7 @@ fn verification_of_a_partition_outside_the_transaction_is_abortable_from_version
         ..Default::default()
     };
     let mut producer = InitProducerIdResponse::default();
-    until("the coordinator has loaded", || {
+    eventually("the coordinator has loaded", || {
         let find = FindCoordinatorRequest { key: "x".into(), key_type: 1, ..Default::default() };
         client.call::<_, FindCoordinatorResponse>(&find, 3);
         producer = client.call(&init, 4);

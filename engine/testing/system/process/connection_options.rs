@@ -1,13 +1,13 @@
 //! How the client commands select a cluster, time out, and report output that cannot be written.
 
-use crate::common::Broker;
+use crate::common::{WEIR, start_broker, temporary};
 use runtime::fs::TemporaryDir;
 use std::net::TcpListener;
 use testkit::Command;
 
 /// Builds a `weir` command that uses `home` as its configuration and working directory.
 fn weir(home: &TemporaryDir, arguments: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
+    let mut command = Command::new(WEIR);
     command.args(arguments.split_whitespace()).current_dir(home.path());
     command.env("XDG_CONFIG_HOME", home.path());
     command
@@ -23,12 +23,12 @@ fn exits(code: i32, command: &mut Command) -> String {
 }
 
 fn home() -> TemporaryDir {
-    TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap()
+    temporary()
 }
 
 #[test]
 fn flags_environment_profiles_and_command_config_select_the_cluster_by_precedence() {
-    let (home, a, b) = (home(), Broker::start(&[]), Broker::start(&[]));
+    let (home, a, b) = (home(), start_broker(&[]), start_broker(&[]));
     let run = |arguments: &str| exits(0, &mut weir(&home, arguments));
     run(&format!("topic create in-a -b PLAINTEXT://{}", a.address));
     let file = format!("bootstrap.servers={}\nlinger.ms=5\n", b.address);
@@ -58,7 +58,7 @@ fn flags_environment_profiles_and_command_config_select_the_cluster_by_precedenc
 
 #[test]
 fn a_hanging_bootstrap_server_times_out_and_does_not_block_the_next_bootstrap_server() {
-    let (home, broker) = (home(), Broker::start(&[]));
+    let (home, broker) = (home(), start_broker(&[]));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let hanging = listener.local_addr().unwrap();
     for command in ["topic list", "cluster health", "consume t", "produce t"] {
@@ -74,7 +74,7 @@ fn a_hanging_bootstrap_server_times_out_and_does_not_block_the_next_bootstrap_se
 
 #[test]
 fn config_values_accept_units_and_commands_fail_when_stdout_is_a_full_device() {
-    let (home, broker) = (home(), Broker::start(&[]));
+    let (home, broker) = (home(), start_broker(&[]));
     let on_broker = |arguments: &str| weir(&home, &format!("{arguments} -b {}", broker.address));
     exits(0, &mut on_broker("topic create t --config retention.ms=7d"));
     exits(0, &mut on_broker("config set topic t retention.bytes=1GiB"));
@@ -94,7 +94,7 @@ fn config_values_accept_units_and_commands_fail_when_stdout_is_a_full_device() {
 
 #[test]
 fn config_set_cluster_changes_the_default_settings_of_all_brokers() {
-    let (home, broker) = (home(), Broker::start(&[]));
+    let (home, broker) = (home(), start_broker(&[]));
     let run = |code: i32, arguments: &str| {
         exits(code, &mut weir(&home, &format!("config {arguments} -b {}", broker.address)))
     };

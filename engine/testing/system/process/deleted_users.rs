@@ -1,10 +1,11 @@
 //! Deleting a SCRAM credential closes the connections that authenticated with it.
 
-use crate::common::{Broker, Client, batch, free_port};
+use crate::common::{BrokerExt, Client, batch, start_broker};
 use auth::scram::{Hash, attribute};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use std::num::NonZeroU32;
+use testkit::{Broker, free_address};
 use wire::messages::*;
 
 const SALT: &[u8] = b"sixteen bytes ..";
@@ -37,7 +38,7 @@ fn delete(admin: &mut Client, name: &str, hash: Hash) {
 /// Connects and runs the SCRAM exchange up to the server's challenge. Returns the client and its
 /// final message, which is not sent yet.
 fn challenged(address: &str, user: &str, hash: Hash) -> (Client, SaslAuthenticateRequest) {
-    let mut client = Client::connect(address).with_long_timeout();
+    let mut client = Client::connect(address);
     let handshake = SaslHandshakeRequest { mechanism: hash.mechanism().to_owned() };
     assert_eq!(client.call::<_, SaslHandshakeResponse>(&handshake, 1).error_code, 0);
     let first = format!("n={user},r=abcdef");
@@ -62,7 +63,7 @@ fn authenticated(address: &str, user: &str, hash: Hash) -> Client {
 /// Starts a broker with the topic `t` and three SCRAM credentials. Returns the broker, an admin
 /// client and the address of the SASL listener.
 fn start(options: &[&str]) -> (Broker, Client, String) {
-    let [open, sasl] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let [open, sasl] = [(); 2].map(|()| free_address());
     let is_cluster = options.iter().any(|option| option.starts_with("--process.roles"));
     let controller = if is_cluster { ",CONTROLLER://127.0.0.1:0" } else { "" };
     let listeners = format!("PLAINTEXT://{open},SASL_PLAINTEXT://{sasl}{controller}");
@@ -74,8 +75,8 @@ fn start(options: &[&str]) -> (Broker, Client, String) {
         "--weir.shards",
         "2",
     ];
-    let broker = Broker::start(&[&common, options].concat());
-    let mut admin = Client::connect(&open).with_long_timeout();
+    let broker = start_broker(&[&common, options].concat());
+    let mut admin = Client::connect(&open);
     admin.create("t", 4);
     for (user, hash) in [("a", Hash::Sha256), ("a", Hash::Sha512), ("b", Hash::Sha256)] {
         upsert(&mut admin, user, hash);
@@ -131,6 +132,6 @@ fn password_change_closes_no_connection_even_as_the_first_change_after_a_restart
     let (mut broker, _, sasl) = start(&[]);
     broker.kill_and_restart();
     let mut client = authenticated(&sasl, "b", Hash::Sha256);
-    set_password(&mut broker.client().with_long_timeout(), "b", Hash::Sha256, vec![1; 32]);
+    set_password(&mut broker.client(), "b", Hash::Sha256, vec![1; 32]);
     assert!(can_produce(&mut client, 0));
 }

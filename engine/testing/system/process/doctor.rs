@@ -1,8 +1,9 @@
 //! Tests that `weir doctor` finds what would stop or harm a node, changes nothing, never hangs and
 //! reveals no secret.
 
-use crate::common::logged::{Logged, WEIR, serve, temporary};
-use crate::common::{Broker, free_port, retry_up_to_three_times};
+use crate::common::{
+    BrokerExt, WEIR, default_broker, retry_up_to_three_times, serve, start_broker, temporary,
+};
 use object_store::fake::{FakeThread, Fault, SECRET_ACCESS_KEY};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -10,8 +11,8 @@ use std::io::Read;
 use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use testkit::Command;
 use testkit::seccomp::Filter;
+use testkit::{Command, free_address, free_port};
 
 struct Report {
     code: Option<i32>,
@@ -48,7 +49,8 @@ impl Report {
 
 /// The names, sizes and modification times of everything in a directory.
 fn snapshot(dir: &Path) -> String {
-    let listed = Command::new("find").arg(dir).args(["-printf", "%p %s %T@\n"]).output();
+    let listed =
+        Command::new("du").args(["-ab", "--time", "--time-style=full-iso"]).arg(dir).output();
     String::from_utf8(listed.unwrap().stdout).unwrap()
 }
 
@@ -61,8 +63,8 @@ fn doctor_passes_a_new_a_running_and_a_stopped_node_without_changing_files() {
     let before = snapshot(dir.path());
     check().expect("ok", "dir.owner", "can create it").expect("ok", "port", "is free");
     assert_eq!(snapshot(dir.path()), before);
-    let broker = Logged::start(serve(&[], &data, &["--override", &listeners]));
-    let process = format!("process {}", broker.child.id());
+    let mut broker = serve(&data, &["--override", &listeners]).start();
+    let process = format!("process {}", broker.pid());
     let report = check();
     report.expect("ok", "dir.contents", &process).expect("ok", "port", &process);
     assert_eq!(report.code, Some(0), "{:#}", report.json);
@@ -157,13 +159,13 @@ fn doctor_fails_within_five_seconds_when_the_broker_and_the_config_file_hang() {
 
 #[test]
 fn doctor_reports_settings_that_differ_between_brokers_and_a_broker_that_hangs() {
-    let controller = format!("127.0.0.1:{}", free_port());
+    let controller = free_address();
     let listeners = format!("127.0.0.1:0,CONTROLLER://{controller}");
-    let first = Broker::start(&["--process.roles", "broker,controller", "--listeners", &listeners]);
+    let first = start_broker(&["--process.roles", "broker,controller", "--listeners", &listeners]);
     let dir = temporary();
     let joins = ["--join", &controller, "--node.id", "2", "--message.max.bytes", "5000"];
-    let second = Logged::start(serve(&[], dir.path(), &joins));
-    first.client().with_long_timeout().create("t", 2);
+    let second = serve(dir.path(), &joins).start();
+    first.client().create("t", 2);
     let report = Report::of(&["-b", &first.address, "--timeout", "60s"]);
     report
         .expect("ok", "cluster.broker", &second.address)
@@ -171,7 +173,7 @@ fn doctor_reports_settings_that_differ_between_brokers_and_a_broker_that_hangs()
         .expect("ok", "cluster.partitions", "2 partitions")
         .expect("warn", "cluster.settings", "message.max.bytes");
     assert!(!report.json.to_string().contains("dir.owner"), "-b alone checks only the cluster");
-    runtime::process::pause(second.child.id());
+    runtime::process::pause(second.pid());
     Report::of(&["-b", &first.address]).expect("ok", "cluster.broker", &first.address).expect(
         "fail",
         "cluster.broker",
@@ -217,9 +219,7 @@ fn doctor_support_bundle_has_the_report_settings_and_metrics_but_no_secret() {
     }
     let node =
         [&*at("server.properties"), "--ssl.truststore.password", "planted-8"].map(str::to_owned);
-    let mut command = Command::new(WEIR);
-    command.arg("serve").args(&node);
-    let broker = Logged::start(command);
+    let broker = default_broker(&[]).without_defaults().args(&node).start();
     let cluster = ["-b", &broker.address, "--command-config", &at("client"), "--timeout", "60s"];
     let bundle = at("bundle.tar.gz");
     let args =
@@ -245,9 +245,8 @@ fn doctor_support_bundle_has_the_report_settings_and_metrics_but_no_secret() {
 #[test]
 fn doctor_without_settings_checks_the_node_that_runs_in_its_directory() {
     let dir = temporary();
-    let mut command = serve(&[], Path::new("relative"), &["--from-env"]);
-    command.current_dir(dir.path()).env("KAFKA_WEIR_DURABILITY", "os");
-    let _node = Logged::start(command);
+    let node = serve(Path::new("relative"), &["--from-env"]).current_dir(dir.path());
+    let _node = node.env("KAFKA_WEIR_DURABILITY", "os").start();
     let args = ["doctor", "--format", "json", "--timeout", "60s"];
     let output = Command::new(WEIR).args(args).current_dir(dir.path()).output().unwrap();
     Report { code: output.status.code(), json: serde_json::from_slice(&output.stdout).unwrap() }

@@ -1,28 +1,24 @@
 //! Tests of `weir serve --from-env`, of the `CLUSTER_ID` environment variable, and of the readiness
 //! notification to systemd.
 
-use crate::common::free_port;
-use crate::common::logged::{Logged, WEIR, refusal, serve, temporary};
+use crate::common::{BrokerExt, WEIR, failure_log, refusal, serve, temporary};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::time::Duration;
-use testkit::Command;
+use testkit::{Broker, Command, HANG_TIMEOUT, StartError, free_address, free_port};
 use wire::messages::{MetadataRequest, MetadataResponse};
 
-fn weir(broker: &Logged, arguments: &str) -> String {
+fn weir(broker: &Broker, arguments: &str) -> String {
     let mut command = Command::new(WEIR);
     let output = command.args(arguments.split(' ')).args(["-b", &broker.address]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn with_id(data: &Path, id: &str, args: &[&str]) -> Command {
-    let mut command = serve(&[], data, args);
-    command.arg("--from-env").env("CLUSTER_ID", id);
-    command
+fn with_id(data: &Path, id: &str, args: &[&str]) -> Broker {
+    serve(data, args).args(["--from-env"]).env("CLUSTER_ID", id)
 }
 
-fn cluster_id(broker: &Logged) -> String {
+fn cluster_id(broker: &Broker) -> String {
     let response: MetadataResponse = broker.client().call(&MetadataRequest::default(), 12);
     response.cluster_id.unwrap()
 }
@@ -35,9 +31,10 @@ fn env_variables_need_from_env_and_override_the_config_file_but_not_flags() {
         .unwrap();
     for (flag, expected) in [(&["--from-env"][..], "300"), (&[], "200")] {
         let args = [&[file.to_str().unwrap(), "--num.partitions", "4"], flag].concat();
-        let mut command = serve(&[], &dir.path().join("data"), &args);
-        command.env("KAFKA_NUM_PARTITIONS", "3").env("KAFKA_CFG_MAX_CONNECTIONS", "300");
-        let broker = Logged::start(command);
+        let mut broker = serve(&dir.path().join("data"), &args)
+            .env("KAFKA_NUM_PARTITIONS", "3")
+            .env("KAFKA_CFG_MAX_CONNECTIONS", "300")
+            .start();
         let described = weir(&broker, "config describe broker 1");
         let rows =
             [["num.partitions", "4"], ["max.connections", expected], ["message.max.bytes", "2000"]];
@@ -57,13 +54,13 @@ fn cluster_id_variable_sets_a_new_clusters_id_and_rejects_another_clusters_data(
     // Directory `a` starts standalone and is then converted to KRaft. `b` starts in KRaft mode.
     for (data, mode) in [("a", &[][..]), ("a", &combined), ("b", &combined)] {
         let data = dir.path().join(data);
-        let broker = Logged::start(with_id(&data, "test-cluster", mode));
+        let mut broker = with_id(&data, "test-cluster", mode).start();
         weir(&broker, "topic create orders --if-not-exists");
         assert_eq!(cluster_id(&broker), "test-cluster");
         broker.stop();
         let message = refusal(with_id(&data, "other", mode), &data);
         assert!(message.contains("belongs to cluster test-cluster"), "{message}");
-        let broker = Logged::start(serve(&[], &data, mode));
+        let mut broker = serve(&data, mode).start();
         assert_eq!(cluster_id(&broker), "test-cluster");
         broker.stop();
     }
@@ -72,15 +69,13 @@ fn cluster_id_variable_sets_a_new_clusters_id_and_rejects_another_clusters_data(
 #[test]
 fn a_broker_with_topics_keeps_its_random_cluster_id() {
     let dir = temporary();
-    let broker = Logged::start(serve(&[], dir.path(), &[]));
+    let mut broker = serve(dir.path(), &[]).start();
     weir(&broker, "topic create orders");
     let id = cluster_id(&broker);
     broker.stop();
-    let Err((code, log)) = Logged::try_start(&mut with_id(dir.path(), "other", &[])) else {
-        panic!("the broker started")
-    };
+    let StartError { code, log } = with_id(dir.path(), "other", &[]).try_start().unwrap_err();
     assert!(code == Some(1) && log.contains(&format!("set it to {id}")), "{log}");
-    assert!(weir(&Logged::start(with_id(dir.path(), &id, &[])), "topic list").contains("orders"));
+    assert!(weir(&with_id(dir.path(), &id, &[]).start(), "topic list").contains("orders"));
 }
 
 #[test]
@@ -88,10 +83,8 @@ fn systemd_is_notified_once_the_broker_serves() {
     let dir = temporary();
     let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    let mut command = serve(&[], &dir.path().join("data"), &[]);
-    command.env("NOTIFY_SOCKET", &path);
-    let _broker = Logged::start(command);
+    socket.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
+    let _broker = serve(&dir.path().join("data"), &[]).env("NOTIFY_SOCKET", path.display()).start();
     let mut message = [0; 64];
     let length = socket.recv(&mut message).unwrap();
     assert_eq!(&message[..length], b"READY=1\n");
@@ -99,7 +92,7 @@ fn systemd_is_notified_once_the_broker_serves() {
 
 #[test]
 fn a_broker_and_a_controller_refuse_a_quorum_with_another_cluster_id() {
-    let (dir, address) = (temporary(), format!("127.0.0.1:{}", free_port()));
+    let (dir, address) = (temporary(), free_address());
     let listeners = format!("listeners=CONTROLLER://{address}");
     let controller = |id: &str| {
         let args = ["--process.roles", "controller", "--override", &listeners];
@@ -110,15 +103,12 @@ fn a_broker_and_a_controller_refuse_a_quorum_with_another_cluster_id() {
         let args = ["--process.roles", "broker", "--node.id", "2", &servers];
         with_id(&dir.path().join("broker"), id, &args)
     };
-    let running = Logged::start(controller("first"));
-    let Err((code, log)) = Logged::try_start(&mut broker("second")) else {
-        panic!("the broker started")
-    };
+    let running = controller("first").start();
+    let StartError { code, log } = broker("second").try_start().unwrap_err();
     assert!(code == Some(1) && log.contains("the controllers belong to cluster first"), "{log}");
     // The failed start has not stored either cluster ID in the broker's log directory.
-    assert_eq!(cluster_id(&Logged::start(broker("first"))), "first");
+    assert_eq!(cluster_id(&broker("first").start()), "first");
     drop(running);
-    let output = controller("second").output().unwrap();
-    let log = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && log.contains("quorum belongs to cluster first"), "{log}");
+    let log = failure_log(controller("second"));
+    assert!(log.contains("quorum belongs to cluster first"), "{log}");
 }

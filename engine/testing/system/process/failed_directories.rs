@@ -1,6 +1,6 @@
 //! A log directory whose superblocks are lost or corrupt when the broker starts.
 
-use crate::common::logged::{Logged, serve, temporary};
+use crate::common::{serve, temporary};
 use crate::produce_consume::{numbers, rows, text};
 
 #[test]
@@ -8,8 +8,8 @@ fn directory_without_superblocks_is_listed_as_offline_and_returns_with_them() {
     let dir = temporary();
     let [a, b] = ["a", "b"].map(|name| dir.path().join(name));
     let both = format!("{},{}", a.display(), b.display());
-    let start = || Logged::start(serve(&[], both.as_ref(), &[]));
-    let broker = start();
+    let start = || serve(both.as_ref(), &[]).start();
+    let mut broker = start();
     text(&broker.address, "topic create t -p 4", "");
     text(&broker.address, "produce t", &numbers(0..100));
     broker.stop();
@@ -24,7 +24,7 @@ fn directory_without_superblocks_is_listed_as_offline_and_returns_with_them() {
                 false => std::fs::remove_file(path).unwrap(),
             }
         }
-        let broker = start();
+        let mut broker = start();
         let listed = rows(&broker.address, "cluster directories");
         let states = listed.iter().map(|row| ["directory", "state"].map(|key| row[key].as_str()));
         let expected = [[b.to_str(), Some("online")], [a.to_str(), Some("offline")]];
@@ -33,7 +33,7 @@ fn directory_without_superblocks_is_listed_as_offline_and_returns_with_them() {
         assert!(log.contains("restore one of them from a backup"), "{log}");
     }
     superblocks.iter().zip(saved).for_each(|(path, bytes)| std::fs::write(path, bytes).unwrap());
-    let broker = start();
+    let mut broker = start();
     assert_eq!(text(&broker.address, "consume t", "").lines().count(), 100);
     broker.stop();
 }

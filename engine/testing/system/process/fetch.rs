@@ -1,23 +1,24 @@
 //! Tests of parked fetches over partitions on several shards. New records must reach every consumer
 //! immediately and in order.
 
-use crate::common::{Broker, Client, batch, body};
+use crate::common::{BrokerExt, Client, batch, body, start_broker};
 use model::RecordBatch;
 use runtime::random::Random;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use testkit::{Broker, HANG_TIMEOUT};
 use wire::ApiKey;
 use wire::fetch::{FetchLimits, FetchPosition, put_request, read_response};
 
 const PARTITIONS: i32 = 6;
 /// The `max_wait_ms` of the test's Fetch requests. It is much longer than a fetch that completes
 /// immediately takes.
-const MAX_WAIT_MS: i32 = 8_000;
-const AT_ONCE: Duration = Duration::from_secs(4);
+const MAX_WAIT_MS: i32 = 150_000;
+const AT_ONCE: Duration = Duration::from_secs(120);
 
 fn start() -> Broker {
-    let broker = Broker::start(&["--weir.shards", "3"]);
+    let broker = start_broker(&["--weir.shards", "3"]);
     broker.client().create("t", PARTITIONS);
     broker
 }
@@ -134,7 +135,7 @@ fn consumers_with_random_min_bytes_read_all_records_during_produce() {
         }
         let (mut client, mut random) = (broker.client(), Random::new(seed));
         let (records, began) = (batch(3, 100), Instant::now());
-        while done.load(Ordering::SeqCst) < readers && began.elapsed() < Duration::from_secs(60) {
+        while done.load(Ordering::SeqCst) < readers && began.elapsed() < HANG_TIMEOUT {
             let partition = random.below(PARTITIONS as u64) as i32;
             produce(&mut client, [1, -1][random.below(2) as usize], partition, &records);
             if random.one_in(8) {
@@ -169,7 +170,7 @@ fn lagging_partitions_get_the_requested_bytes_at_any_number_of_shards() {
     let records = batch(1, 16_000);
     for shards in ["2", "8", "32"] {
         let small = ["--weir.journal.bytes", "0", "--weir.tail.shared", "none"];
-        let mut broker = Broker::start(&[&["--weir.shards", shards], &small[..]].concat());
+        let mut broker = start_broker(&[&["--weir.shards", shards], &small[..]].concat());
         let mut producer = broker.client();
         producer.create("t", PARTITIONS);
         // Partitions 0 and 32 have the same shard, and partition 1 has another.

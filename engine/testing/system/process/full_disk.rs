@@ -1,12 +1,12 @@
 //! A node of a cluster stays operable on a full disk, and preallocation does not fill one.
 
-use crate::common::logged::{Logged, serve, temporary};
-use crate::common::{Mounted, batch, free_port, weir};
-use crate::produce_consume::{Running, text, until};
+use crate::common::{BrokerExt, Mounted, batch, serve, small_broker, temporary};
+use crate::produce_consume::{Running, text};
 use crate::tiered_broker::files;
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use testkit::{eventually, free_port};
 
 /// Fills all free space of the volume at `disk` with a ballast file, as another program on the
 /// volume would.
@@ -17,23 +17,23 @@ fn fill(disk: &Path) {
 }
 
 #[test]
+#[ignore = "needs root to mount a tmpfs: cargo xtask check"]
 fn a_combined_node_starts_deletes_a_topic_and_shortens_retention_on_a_full_disk() {
-    let Some(disk) = Mounted::tmpfs(64 << 20) else {
-        return println!("skipped: no tmpfs may be mounted here");
-    };
+    let disk = Mounted::tmpfs(64 << 20);
     let (disk, port, controller) = (disk.0.path(), free_port(), free_port());
     let start = || {
-        let mut command = weir(&[
+        small_broker(&[
             "--process.roles=broker,controller",
             "--node.id=1",
             &format!("--controller.quorum.bootstrap.servers=127.0.0.1:{controller}"),
             &format!("--listeners=127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}"),
             &format!("--log.dirs={}/data", disk.display()),
-            "--weir.metrics.listen=127.0.0.1:0",
-        ]);
-        command.args(["--weir.shards=1", "--weir.journal.bytes=0", "--weir.tail.shared=none"]);
-        command.arg("--log.retention.check.interval.ms=100");
-        Logged::start(command)
+            "--weir.shards=1",
+            "--weir.journal.bytes=0",
+            "--weir.tail.shared=none",
+            "--log.retention.check.interval.ms=100",
+        ])
+        .start()
     };
     let mut node = start();
     let at = &node.address.clone();
@@ -45,9 +45,9 @@ fn a_combined_node_starts_deletes_a_topic_and_shortens_retention_on_a_full_disk(
     for is_clean in [true, false] {
         fill(disk);
         if is_clean {
-            drop(node.stop())
+            node.stop();
         } else {
-            drop(node)
+            node.kill();
         }
         fill(disk);
         node = start();
@@ -56,7 +56,7 @@ fn a_combined_node_starts_deletes_a_topic_and_shortens_retention_on_a_full_disk(
     fill(disk);
     assert!(text(at, "consume expired --from-beginning -n 100", "") == records);
     text(at, "config set topic expired retention.ms=1", "");
-    until("the node accepts records again", || {
+    eventually("the node accepts records again", || {
         Running::start(at, "produce expired --timeout 2s").finish(b"new\n").status.success()
     });
 }
@@ -64,7 +64,7 @@ fn a_combined_node_starts_deletes_a_topic_and_shortens_retention_on_a_full_disk(
 #[test]
 fn many_small_partitions_take_little_more_space_than_their_records() {
     let (dir, partitions) = (temporary(), 200);
-    let broker = Logged::start(serve(&[], dir.path(), &["--weir.shards=1"]));
+    let broker = serve(dir.path(), &["--weir.shards=1"]).start();
     let mut client = broker.client();
     client.create("t", partitions);
     let records = batch(1, 20_000);
@@ -77,7 +77,7 @@ fn many_small_partitions_take_little_more_space_than_their_records() {
         all.filter_map(|path| path.metadata().ok()).map(|file| file.blocks() * 512).sum::<u64>()
     };
     let written = 20_000 * partitions as u64;
-    until("the records are in their segments", || sizes() >= written);
+    eventually("the records are in their segments", || sizes() >= written);
     assert!(sizes() <= 3 * written, "{} bytes hold {written} bytes of records", sizes());
     assert!(broker.metrics().contains("weir_directory_preallocated_bytes{"));
 }

@@ -1,12 +1,13 @@
 //! Protocol-level tests of consumer groups, committed offsets, topic configs and fetch sessions in
 //! a broker process, including the state that survives SIGKILL.
 
-use crate::common::{Broker, Client, Mounted, batch};
+use crate::common::{BrokerExt, Client, Mounted, batch, single_node, start_broker};
 use coordinator::{StoredRecord, read_record};
 use model::{Compression, ErrorCode, LeaderEpoch, RecordBatch};
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::{Duration, Instant};
+use testkit::eventually;
 use wire::ApiKey;
 use wire::fetch::{self, FetchLimits, FetchPosition};
 use wire::header::read_response_header;
@@ -95,16 +96,12 @@ fn committed(client: &mut Client, group: &str, topic: &str, index: i32) -> (i64,
         OffsetFetchGroup { group_id: group.to_owned(), topics: Some(topics), ..Default::default() };
     let request = OffsetFetchRequest { groups: vec![requested], ..Default::default() };
     // Like a real client, this retries while the coordinator loads the offsets after a restart.
-    let until = Instant::now() + Duration::from_secs(120);
-    let mut group = loop {
+    let mut group = eventually("the coordinator has loaded", || {
         let mut response: OffsetFetchResponse = client.call(&request, 9);
         let group = response.groups.remove(0);
         let is_loading = group.error_code == ErrorCode::CoordinatorLoadInProgress.code();
-        if !is_loading || Instant::now() > until {
-            break group;
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    };
+        (!is_loading).then_some(group)
+    });
     assert_eq!(group.error_code, 0);
     let found = group.topics.remove(0).partitions.remove(0);
     let epoch = found.committed_leader_epoch.map_or(-1, |epoch| epoch.0);
@@ -113,7 +110,7 @@ fn committed(client: &mut Client, group: &str, topic: &str, index: i32) -> (i64,
 
 #[test]
 fn members_and_offsets_survive_sigkill() {
-    let mut broker = Broker::start(&NO_DELAY);
+    let mut broker = start_broker(&NO_DELAY);
     let mut client = broker.client();
     client.create("t", 2);
     let (member, generation) = join_alone(&mut client, "g");
@@ -186,7 +183,7 @@ fn members_and_offsets_survive_sigkill() {
 
 #[test]
 fn second_member_joins_and_leads_after_first_leaves() {
-    let broker = Broker::start(&NO_DELAY);
+    let broker = start_broker(&NO_DELAY);
     let (mut one, mut two) = (broker.client(), broker.client());
     let (first, generation) = join_alone(&mut one, "g");
     let given: JoinGroupResponse = two.call(&join("g", "", b"2"), 5);
@@ -194,10 +191,9 @@ fn second_member_joins_and_leads_after_first_leaves() {
         two.frame(ApiKey::JoinGroup, 5, |out| join("g", &given.member_id, b"2").encode(out, 5));
     two.send(&frame);
     // The first member learns of the rebalance, rejoins and stays the leader.
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while heartbeat(&mut one, "g", &first, generation) != ErrorCode::RebalanceInProgress {
-        assert!(Instant::now() < deadline);
-    }
+    eventually("the rebalance starts", || {
+        heartbeat(&mut one, "g", &first, generation) == ErrorCode::RebalanceInProgress
+    });
     let again: JoinGroupResponse = one.call(&join("g", &first, b"1"), 5);
     assert_eq!((again.generation_id, again.leader.as_str()), (generation + 1, first.as_str()));
     assert_eq!(again.members.len(), 2);
@@ -242,7 +238,7 @@ fn second_member_joins_and_leads_after_first_leaves() {
 #[test]
 fn member_without_heartbeats_is_removed_after_session_timeout() {
     let args = [&NO_DELAY[..], &["--group.min.session.timeout.ms", "100"]].concat();
-    let broker = Broker::start(&args);
+    let broker = start_broker(&args);
     let mut client = broker.client();
     let mut request = join("g", "", b"");
     // The session starts before the group's record is fsynced, so the timeout must outlast a disk
@@ -264,15 +260,10 @@ fn member_without_heartbeats_is_removed_after_session_timeout() {
         let beat = heartbeat(&mut client, "g", &given.member_id, joined.generation_id);
         assert_eq!(beat, ErrorCode::None, "heartbeats keep the member in the group");
     }
-    let deadline = Instant::now() + Duration::from_secs(10);
-    loop {
+    eventually("the group is empty", || {
         let listed: ListGroupsResponse = client.call(&ListGroupsRequest::default(), 4);
-        if listed.groups[0].group_state == "Empty" {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{listed:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        (listed.groups[0].group_state == "Empty").then_some(()).ok_or(listed)
+    });
     let beat = heartbeat(&mut client, "g", &given.member_id, joined.generation_id);
     assert_eq!(beat, ErrorCode::UnknownMemberId);
     request.session_timeout_ms = 50;
@@ -320,7 +311,7 @@ fn fetch_records(client: &mut Client, topic: &str, partition: i32) -> (i64, Vec<
 
 #[test]
 fn offsets_topic_is_readable_but_not_writable_by_clients() {
-    let broker = Broker::start(&["--offsets.topic.num.partitions", "1"]);
+    let broker = start_broker(&["--offsets.topic.num.partitions", "1"]);
     let mut client = broker.client();
     client.create("t", 1);
     let kept: OffsetCommitResponse = client.call(&commit_of("g", &[("t", 0, 42)]), 7);
@@ -357,17 +348,14 @@ fn offsets_topic_is_readable_but_not_writable_by_clients() {
             DeleteTopicsRequest { topic_names: vec![topic.to_owned()], ..Default::default() };
         let deleted: DeleteTopicsResponse = client.call(&delete, 5);
         assert_eq!(deleted.responses[0].error_code, 0);
-        let deadline = Instant::now() + Duration::from_secs(10);
-        while committed(&mut client, "g", topic, 0).0 != -1 {
-            assert!(Instant::now() < deadline, "the offset of {topic} stays");
-        }
+        eventually("the offset is deleted", || committed(&mut client, "g", topic, 0).0 == -1);
     }
 }
 
 #[test]
 fn offsets_topic_is_compacted_as_it_grows() {
     let args = ["--offsets.topic.num.partitions", "1", "--log.cleaner.backoff.ms", "100"];
-    let mut broker = Broker::start(&args);
+    let mut broker = start_broker(&args);
     let mut client = broker.client();
     client.create("t", 500);
     let offsets = |round: i64| (0..500).map(move |p| ("t", p, round * 1000 + i64::from(p)));
@@ -388,12 +376,10 @@ fn offsets_topic_is_compacted_as_it_grows() {
             largest = largest.max(size(&mut client));
         }
     }
-    let until = Instant::now() + Duration::from_secs(20);
-    while smallest_since > 17 << 20 {
-        assert!(Instant::now() < until, "{smallest_since} bytes are left of {largest}");
-        std::thread::sleep(Duration::from_millis(50));
+    eventually("the offsets topic is compacted", || {
         smallest_since = smallest_since.min(size(&mut client));
-    }
+        (smallest_since <= 17 << 20).then_some(()).ok_or(smallest_since)
+    });
     assert!(largest > 16 << 20, "nothing was there to compact: {largest}");
     broker.kill_and_restart();
     let mut client = broker.client();
@@ -404,7 +390,7 @@ fn offsets_topic_is_compacted_as_it_grows() {
 
 #[test]
 fn acknowledged_commit_survives_immediate_sigkill() {
-    let mut broker = Broker::start(&[]);
+    let mut broker = start_broker(&[]);
     broker.client().create("t", 1);
     let mut offset = 0;
     for cycle in 0..8 {
@@ -421,14 +407,12 @@ fn acknowledged_commit_survives_immediate_sigkill() {
 }
 
 #[test]
+#[ignore = "needs root to mount a tmpfs: cargo xtask check"]
 fn offset_commits_fail_on_a_full_disk_and_no_acknowledged_commit_is_lost() {
-    let Some(disk) = Mounted::tmpfs(64 << 20) else {
-        println!("skipped: no tmpfs may be mounted here");
-        return;
-    };
+    let disk = Mounted::tmpfs(64 << 20);
     let args = "--weir.shards 1 --weir.journal.bytes 0 --offsets.topic.num.partitions 1";
     let args: Vec<_> = args.split(' ').collect();
-    let mut broker = Broker::start_under(disk.0.path(), &args);
+    let mut broker = single_node(&args).log_dirs(disk.0.path().join("data")).start();
     let mut client = broker.client();
     client.create("t", 500);
     let commit = |client: &mut Client, round: i64| {
@@ -458,11 +442,9 @@ fn offset_commits_fail_on_a_full_disk_and_no_acknowledged_commit_is_lost() {
         assert_eq!(committed(&mut client, "g", "t", 499).0, round);
     }
     std::fs::remove_file(&ballast).unwrap();
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while commit(&mut client, round + 1) != ErrorCode::None {
-        assert!(Instant::now() < deadline, "the coordinator recovers without a restart");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    eventually("the coordinator recovers without a restart", || {
+        commit(&mut client, round + 1) == ErrorCode::None
+    });
     broker.kill_and_restart();
     for partition in [0, 250, 499] {
         assert_eq!(committed(&mut broker.client(), "g", "t", partition).0, round + 1);
@@ -471,7 +453,7 @@ fn offset_commits_fail_on_a_full_disk_and_no_acknowledged_commit_is_lost() {
 
 #[test]
 fn disconnect_during_create_topics_does_not_block_later_requests() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     for round in 0..30 {
         let mut client = broker.client();
         let new = CreatableTopic {
@@ -486,7 +468,7 @@ fn disconnect_during_create_topics_does_not_block_later_requests() {
         drop(client);
     }
     // Later requests succeed, whether or not the disconnected clients' CreateTopics requests did.
-    let mut client = broker.client().with_long_timeout();
+    let mut client = broker.client();
     client.create("after", 3);
     let kept: OffsetCommitResponse = client.call(&commit_of("g", &[("after", 0, 1)]), 7);
     assert_eq!(errors(&kept), [ErrorCode::None]);
@@ -511,7 +493,7 @@ fn set(client: &mut Client, topic: &str, name: &str, value: Option<&str>) -> i16
 
 #[test]
 fn topic_settings_take_effect_at_once() {
-    let mut broker = Broker::start(&[]);
+    let mut broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 1);
     let produce = |client: &mut Client| {
@@ -612,7 +594,7 @@ fn session_fetch(
 
 #[test]
 fn incremental_fetch_returns_only_changed_partitions() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 30);
     let requests: Vec<_> =
@@ -655,7 +637,7 @@ fn incremental_fetch_returns_only_changed_partitions() {
 /// Members are assigned new partitions of their subscribed topics without rejoining.
 #[test]
 fn consumer_and_share_groups_assign_new_topics_and_partitions() {
-    let broker = Broker::start(&["--group.consumer.heartbeat.interval.ms", "100"]);
+    let broker = start_broker(&["--group.consumer.heartbeat.interval.ms", "100"]);
     let mut client = broker.client();
     client.create("t", 1);
     let (mut consumer_epoch, mut share_epoch) = (0, 0);
@@ -677,9 +659,7 @@ fn consumer_and_share_groups_assign_new_topics_and_partitions() {
             5 => client.create("later", 2),
             _ => {}
         }
-        let until = Instant::now() + Duration::from_secs(10);
-        while has != (expected, expected) {
-            assert!(Instant::now() < until, "{has:?} partitions, not {expected}");
+        eventually(&format!("both members have {expected} partitions"), || {
             let joins = consumer_epoch == 0;
             let beat = ConsumerGroupHeartbeatRequest {
                 group_id: "g".to_owned(),
@@ -694,7 +674,7 @@ fn consumer_and_share_groups_assign_new_topics_and_partitions() {
             assert_eq!(response.error_code, 0, "{response:?}");
             consumer_epoch = response.member_epoch;
             let assigned = response.assignment.map(|assignment| assignment.topic_partitions);
-            owned = assigned.clone().unwrap_or(owned);
+            owned = assigned.clone().unwrap_or(std::mem::take(&mut owned));
             has.0 = count(assigned, has.0);
             let beat = ShareGroupHeartbeatRequest {
                 group_id: "s".to_owned(),
@@ -707,8 +687,8 @@ fn consumer_and_share_groups_assign_new_topics_and_partitions() {
             assert_eq!(response.error_code, 0, "{response:?}");
             share_epoch = response.member_epoch;
             has.1 = count(response.assignment.map(|a| a.topic_partitions), has.1);
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            (has == (expected, expected)).then_some(()).ok_or(has)
+        });
     }
 }
 
@@ -736,7 +716,7 @@ fn word_count_topology(partitions_max: i32) -> Topology {
 #[test]
 fn streams_group_gets_internal_topics_and_tasks_that_survive_sigkill() {
     let no_delay = ["--group.streams.initial.rebalance.delay.ms", "0"];
-    let mut broker = Broker::start(&no_delay);
+    let mut broker = start_broker(&no_delay);
     let mut client = broker.client();
     client.create("words", 3);
     let mut joins = StreamsGroupHeartbeatRequest {
@@ -767,12 +747,14 @@ fn streams_group_gets_internal_topics_and_tasks_that_survive_sigkill() {
         member_epoch: epoch,
         ..Default::default()
     };
-    let until = Instant::now() + Duration::from_secs(20);
-    while response.active_tasks.as_ref().is_none_or(Vec::is_empty) {
-        assert!(Instant::now() < until && response.error_code == 0, "{response:?}");
-        std::thread::sleep(Duration::from_millis(20));
-        response = client.call(&beat(response.member_epoch), 1);
-    }
+    eventually("the member has tasks", || {
+        let has_tasks = response.active_tasks.as_ref().is_some_and(|tasks| !tasks.is_empty());
+        if !has_tasks {
+            assert_eq!(response.error_code, 0, "{response:?}");
+            response = client.call(&beat(response.member_epoch), 1);
+        }
+        has_tasks
+    });
     let tasks = TaskIds { subtopology_id: "0".to_owned(), partitions: (0..5).collect() };
     assert_eq!(response.active_tasks, Some(vec![tasks.clone()]));
     let named = ["app-by-word", "app-counts"]

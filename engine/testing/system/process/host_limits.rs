@@ -1,10 +1,9 @@
 //! The broker under the limits of its host: CPUs, threads, open files, volumes and permissions.
 
-use crate::common::logged::{Logged, refusal, serve, temporary};
-use crate::common::{Mounted, batch, fetch_all};
+use crate::common::{BrokerExt, Mounted, batch, fetch_all, refusal, require, serve, temporary};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
-use testkit::Command;
+use testkit::{Broker, Command, unavailable};
 
 fn is_root() -> bool {
     runtime::volume::user_id() == 0
@@ -22,10 +21,11 @@ fn affinities(pid: u32) -> Vec<(String, String)> {
 }
 
 #[test]
+#[ignore = "needs two CPUs: cargo xtask check"]
 fn with_fewer_shards_than_cpus_threads_are_pinned_only_if_pin_threads_is_true() {
     let cpus = runtime::thread::cpus();
     if cpus.len() < 2 {
-        return println!("skipped: this machine has one CPU");
+        unavailable("this machine has one CPU");
     }
     let (_, all) = affinities(std::process::id()).remove(0);
     let mut preferred = cpus[if cpus.len() < 8 { 0 } else { cpus.len().div_ceil(16) }..].to_vec();
@@ -33,8 +33,8 @@ fn with_fewer_shards_than_cpus_threads_are_pinned_only_if_pin_threads_is_true() 
     for (setting, of_shard) in [("auto", all.clone()), ("true", preferred[0].to_string())] {
         let data = temporary();
         let args = ["--weir.shards", "1", "--weir.io", "epoll", "--weir.pin.threads", setting];
-        let broker = Logged::start(serve(&[], data.path(), &args));
-        let threads = affinities(broker.child.id());
+        let broker = serve(data.path(), &args).start();
+        let threads = affinities(broker.pid());
         assert!(threads.iter().any(|(name, _)| name == "weir-file-io"), "{threads:?}");
         for (name, allowed) in &threads {
             assert_eq!(allowed, if name == "weir" { &of_shard } else { &all }, "{setting}: {name}");
@@ -47,28 +47,29 @@ fn startup_fails_with_advice_when_the_open_file_limit_is_too_low_for_the_shards(
     for io in ["auto", "epoll"] {
         let top = temporary();
         let data = top.path().join("data");
-        let launcher = ["sh", "-c", "ulimit -n 24; exec \"$0\" \"$@\""];
-        let line =
-            refusal(serve(&launcher, &data, &["--weir.shards", "32", "--weir.io", io]), &data);
+        let broker = serve(&data, &["--weir.shards", "32", "--weir.io", io]).open_files(24);
+        let line = refusal(broker, &data);
         assert!(line.contains("ulimit -n") && line.contains("weir.shards"), "{line}");
     }
 }
 
-/// Builds the command for a broker that runs as a user without other processes, with that user
+/// A stopped broker that runs as a user without other processes, with that user
 /// limited to `limit` threads.
-fn with_thread_limit(limit: usize, data: &Path, io: &str) -> Command {
+fn with_thread_limit(limit: usize, data: &Path, io: &str) -> Broker {
     // Each broker gets a new user ID, because the previous broker's kernel threads exit late.
     let user = 60_000 + (runtime::random::seed() % 5_000) as u32;
     std::os::unix::fs::chown(data, Some(user), Some(user)).unwrap();
     let ids = [format!("--nproc={limit}"), format!("--reuid={user}"), format!("--regid={user}")];
     let launcher = ["prlimit", &ids[0], "setpriv", &ids[1], &ids[2], "--clear-groups"];
-    serve(&launcher, data, &["--weir.shards", "2", "--weir.io", io])
+    require(Command::new("prlimit").args(["setpriv", "--version"]));
+    serve(data, &["--weir.shards", "2", "--weir.io", io]).launcher(&launcher)
 }
 
 #[test]
+#[ignore = "needs root, prlimit and setpriv: cargo xtask check"]
 fn reaching_the_thread_limit_is_reported_and_takes_no_log_dir_offline() {
     if !is_root() {
-        return println!("skipped: only root can start a broker as another user");
+        unavailable("only root can start a broker as another user");
     }
     for io in ["auto", "epoll"] {
         for limit in [1, 2, 3] {
@@ -80,7 +81,7 @@ fn reaching_the_thread_limit_is_reported_and_takes_no_log_dir_offline() {
         // for file I/O.
         for limit in [4, 5] {
             let data = temporary();
-            let broker = Logged::start(with_thread_limit(limit, data.path(), io));
+            let mut broker = with_thread_limit(limit, data.path(), io).start();
             let (mut client, bytes) = (broker.client(), batch(3, 500));
             client.create("t", 2);
             let frame = client.produce_frame("t", -1, &[(0, &bytes), (1, &bytes)]);
@@ -97,6 +98,7 @@ fn reaching_the_thread_limit_is_reported_and_takes_no_log_dir_offline() {
 }
 
 #[test]
+#[ignore = "needs setpriv, if run as root: cargo xtask check"]
 fn an_unwritable_log_dir_fails_startup_before_any_other_log_dir_is_changed() {
     let top = temporary();
     let [open, closed] = [("open", 0o777), ("closed", 0o555)].map(|(name, mode)| {
@@ -108,22 +110,24 @@ fn an_unwritable_log_dir_fails_startup_before_any_other_log_dir_is_changed() {
     let as_user = ["setpriv", "--reuid=54321", "--regid=54321", "--clear-groups"];
     let (launcher, user) =
         if is_root() { (&as_user[..], 54_321) } else { (&[][..], runtime::volume::user_id()) };
+    if is_root() {
+        require(Command::new("setpriv").args(&as_user[1..]).arg("true"));
+    }
     for second in [closed.clone(), closed.join("below")] {
         let dirs = format!("{},{}", open.display(), second.display());
-        let line = refusal(serve(launcher, Path::new(&dirs), &[]), &open);
+        let line = refusal(serve(Path::new(&dirs), &[]).launcher(launcher), &open);
         assert!(line.contains(&format!("cannot be written by user {user}")), "{line}");
         assert!(line.contains(&format!("chown {user} {}`", closed.display())), "{line}");
     }
 }
 
 #[test]
+#[ignore = "needs root to mount a tmpfs: cargo xtask check"]
 fn a_read_only_volume_is_refused_with_advice() {
-    let Some(volume) = Mounted::tmpfs(64 << 20) else {
-        return println!("skipped: no tmpfs may be mounted here");
-    };
+    let volume = Mounted::tmpfs(64 << 20);
     let remounted = Command::new("mount").args(["-o", "remount,ro"]).arg(volume.0.path()).status();
     assert!(remounted.unwrap().success());
-    let line = refusal(serve(&[], volume.0.path(), &[]), volume.0.path());
+    let line = refusal(serve(volume.0.path(), &[]), volume.0.path());
     assert!(line.contains("read-only") && line.contains("--log.dirs"), "{line}");
 }
 
@@ -133,14 +137,13 @@ fn journal_bytes(data: &Path) -> u64 {
 }
 
 #[test]
+#[ignore = "needs root to mount a tmpfs: cargo xtask check"]
 fn journals_default_to_a_tenth_of_the_volume_and_oversized_ones_shrink_on_restart() {
     const VOLUME_BYTES: u64 = 256 << 20;
-    let Some(volume) = Mounted::tmpfs(VOLUME_BYTES) else {
-        return println!("skipped: no tmpfs may be mounted here");
-    };
+    let volume = Mounted::tmpfs(VOLUME_BYTES);
     let start = |data: &Path, args: &[&str]| {
         let small = ["--weir.tail.cache.bytes", "4194304"];
-        Logged::start(serve(&[], data, &[&small, args].concat()))
+        serve(data, &[&small, args].concat()).start()
     };
     let fresh = volume.0.path().join("fresh");
     start(&fresh, &["--weir.shards", "16"]).stop();

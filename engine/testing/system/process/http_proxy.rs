@@ -1,12 +1,13 @@
 //! The node reaches its identity provider and its object store through an HTTP proxy.
 
-use crate::common::logged::{Logged, serve, temporary};
-use crate::oauth_provider::{Key, Provider, authenticate, key_set, until};
+use crate::common::{BrokerExt, serve, temporary};
+use crate::oauth_provider::{Key, Provider, authenticate, key_set};
 use serde_json::json;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
+use testkit::{Broker, eventually};
 
 /// The HTTP header that the mock proxy requires, with `user:hunter2` in base64.
 const CREDENTIALS: &str = "proxy-authorization: Basic dXNlcjpodW50ZXIy";
@@ -38,17 +39,16 @@ fn response(body: &str) -> String {
     format!("HTTP/1.1 200 -\r\nContent-Length: {}\r\n\r\n{body}", body.len())
 }
 
-fn node(more: &[&str], variable: (&str, &str)) -> (Logged, runtime::fs::TemporaryDir) {
+fn node(more: &[&str], variable: (&str, &str)) -> (Broker, runtime::fs::TemporaryDir) {
     let dir = temporary();
-    let mut command = serve(&[], dir.path(), more);
-    command.args(["--weir.shards=1", "--sasl.enabled.mechanisms=OAUTHBEARER"]);
-    command.arg("--listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT");
-    command.args([
+    let broker = serve(dir.path(), more).env(variable.0, variable.1).args([
+        "--weir.shards=1",
+        "--sasl.enabled.mechanisms=OAUTHBEARER",
+        "--listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
         "--sasl.oauthbearer.expected.audience=weir",
         "--sasl.oauthbearer.expected.issuer=idp",
     ]);
-    command.env(variable.0, variable.1);
-    (Logged::start(command), dir)
+    (broker.start(), dir)
 }
 
 fn next(lines: &Receiver<String>) -> String {
@@ -84,7 +84,7 @@ fn https_to_the_oauth_provider_is_tunneled_through_the_proxy_and_verifies_the_ho
         ("idp.test", url.replace("user:", "nobody:"), "HTTP status 407"),
     ] {
         let (broker, _data) = start(host, &proxy);
-        until(cause, || broker.log().contains(cause));
+        eventually(cause, || broker.log().contains(cause));
         assert!(!broker.log().contains("hunter2"));
     }
 }

@@ -1,7 +1,6 @@
 //! The admin commands read the files of Kafka's tools, in the forms in which editors save them.
 
-use crate::common::Broker;
-use crate::common::logged::{Logged, serve, temporary};
+use crate::common::{serve, start_broker, temporary};
 use crate::produce_consume::{Running, failure, numbers, rows, text};
 
 /// The text as plain UTF-8, and as Windows saves it in UTF-8 and in UTF-16.
@@ -12,8 +11,8 @@ fn saved_forms(text: &str) -> [Vec<u8>; 3] {
 
 #[test]
 fn exported_offsets_undo_a_reset_and_a_partly_wrong_file_changes_nothing() {
-    let broker = Broker::start(&[]);
-    let (at, file) = (&broker.address, broker.dir.path().join("offsets.csv"));
+    let broker = start_broker(&[]);
+    let (at, file) = (&broker.address, broker.home().join("offsets.csv"));
     text(at, "topic create t -p 2", "");
     text(at, "produce t -p 0", &numbers(0..10));
     text(at, "group reset-offsets g -t t --to-offset 4 --execute", "");
@@ -38,7 +37,7 @@ fn exported_offsets_undo_a_reset_and_a_partly_wrong_file_changes_nothing() {
 
 #[test]
 fn saved_forms_of_a_file_produce_the_same_records() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     for (number, form) in saved_forms("é:1\nb:2\n").into_iter().enumerate() {
         let produce = format!("produce t{number} --key-separator :");
         assert!(Running::start(&broker.address, &produce).finish(&form).status.success());
@@ -59,7 +58,7 @@ fn plan_with_log_directories_moves_the_replica_and_its_rollback_plan_moves_it_ba
     let dir = temporary();
     let [a, b, plan, undo] =
         ["a", "b", "plan", "undo"].map(|name| dir.path().join(name).display().to_string());
-    let broker = Logged::start(serve(&[], format!("{a},{b}").as_ref(), &[]));
+    let broker = serve(format!("{a},{b}").as_ref(), &[]).start();
     let at = &broker.address;
     text(at, "topic create t -p 1", "");
     let home = || {

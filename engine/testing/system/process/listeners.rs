@@ -2,13 +2,11 @@
 //! advertised address of the listener that received the request. Also tests the connection rate
 //! limit.
 
-use crate::common::{Broker, Client, weir};
+use crate::common::{BrokerExt, Client, small_broker, start_broker, temporary};
 use model::LeaderEpoch;
-use runtime::fs::TemporaryDir;
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader, Read};
-use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
+use testkit::{StartError, free_address};
 use wire::messages::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest,
     DescribeConfigsResource, DescribeConfigsResponse, DescribeLogDirsRequest,
@@ -16,36 +14,6 @@ use wire::messages::{
     ListGroupsResponse, MetadataRequest, MetadataResponse, OffsetCommitPartition,
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
 };
-
-/// A broker process and the bound address of each of its listeners.
-struct Listening {
-    child: Child,
-    addresses: Vec<String>,
-    _dir: TemporaryDir,
-}
-
-impl Listening {
-    fn start(args: &[&str]) -> Self {
-        let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
-        let mut all = vec!["--data-dir", dir.path().to_str().unwrap()];
-        all.extend(args);
-        // The broker prints the metrics address after the listener addresses, which marks the end
-        // of that list.
-        all.extend(["--weir.metrics.listen", "127.0.0.1:0"]);
-        let mut child = weir(&all).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn().unwrap();
-        let lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
-        let addresses =
-            lines.map_while(|line| line.strip_prefix("listening on ").map(str::to_owned)).collect();
-        Self { child, addresses, _dir: dir }
-    }
-}
-
-impl Drop for Listening {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
 
 /// Returns the address that is advertised to this client, and asserts that all APIs agree on it.
 fn advertised_address(client: &mut Client) -> String {
@@ -84,7 +52,7 @@ fn settings(client: &mut Client, names: &[&str]) -> Vec<String> {
 
 #[test]
 fn each_listener_advertises_its_own_address() {
-    let broker = Listening::start(&[
+    let broker = small_broker(&[
         "--listeners",
         "INTERNAL://127.0.0.1:0,EXTERNAL://localhost:0,PLAINTEXT://127.0.0.1:0",
         "--advertised.listeners",
@@ -93,9 +61,10 @@ fn each_listener_advertises_its_own_address() {
         "INTERNAL:PLAINTEXT,EXTERNAL:PLAINTEXT",
         "--weir.shards",
         "2",
-    ]);
-    let addresses = &broker.addresses;
-    assert_eq!(addresses.len(), 3);
+    ])
+    .start();
+    let addresses = [0, 1, 2].map(|index| broker.listener(index));
+    assert_eq!(broker.stdout().lines().count(), 3);
     // Use several connections per listener, because any shard may accept them.
     for _ in 0..4 {
         let [internal, external, own] = [0, 1, 2]
@@ -123,11 +92,11 @@ fn each_listener_advertises_its_own_address() {
 
 #[test]
 fn listener_advertises_configured_host_or_machine_host_name() {
-    let named = Listening::start(&["--listeners", "localhost:0"]);
-    let told_named = advertised_address(&mut Client::connect(&named.addresses[0]));
+    let named = small_broker(&["--listeners", "localhost:0"]).start();
+    let told_named = advertised_address(&mut named.client());
     assert!(told_named.starts_with("localhost:"), "{told_named}");
-    let all = Listening::start(&["--listeners", "PLAINTEXT://:0"]);
-    let port = all.addresses[0].rsplit_once(':').unwrap().1;
+    let all = small_broker(&["--listeners", "PLAINTEXT://:0"]).start();
+    let port = all.address.rsplit_once(':').unwrap().1;
     let told_all = advertised_address(&mut Client::connect(&format!("127.0.0.1:{port}")));
     let host = runtime::process::host_name().unwrap_or_else(|| "127.0.0.1".to_owned());
     assert_eq!(told_all, format!("{host}:{port}"));
@@ -135,7 +104,7 @@ fn listener_advertises_configured_host_or_machine_host_name() {
 
 #[test]
 fn unusable_listener_fails_startup_with_reason() {
-    let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
+    let dir = temporary();
     let data = dir.path().join("data");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = taken.local_addr().unwrap().to_string();
@@ -146,10 +115,8 @@ fn unusable_listener_fails_startup_with_reason() {
         ("SSL://127.0.0.1:0", 2, "ssl.keystore.location"),
     ] {
         let args = ["--data-dir", data.to_str().unwrap(), "--listeners", listeners];
-        let mut child = weir(&args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut told = String::new();
-        child.stderr.take().unwrap().read_to_string(&mut told).unwrap();
-        assert_eq!(child.wait().unwrap().code(), Some(code), "{listeners}: {told}");
+        let StartError { code: exit, log: told } = small_broker(&args).try_start().unwrap_err();
+        assert_eq!(exit, Some(code), "{listeners}: {told}");
         assert!(told.contains(message), "{listeners}: {told}");
         assert!(!data.exists(), "{listeners}: no directory is touched");
     }
@@ -157,7 +124,7 @@ fn unusable_listener_fails_startup_with_reason() {
 
 #[test]
 fn connection_creation_rate_is_limited() {
-    let broker = Broker::start(&["--max.connection.creation.rate", "10", "--weir.shards", "1"]);
+    let broker = start_broker(&["--max.connection.creation.rate", "10", "--weir.shards", "1"]);
     let began = Instant::now();
     for _ in 0..25 {
         let _ = advertised_address(&mut broker.client());
@@ -168,31 +135,14 @@ fn connection_creation_rate_is_limited() {
 
 #[test]
 fn killed_broker_restarts_immediately_on_same_port() {
-    let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
-    let free = std::net::TcpListener::bind("127.0.0.4:0").unwrap();
-    let address = free.local_addr().unwrap().to_string();
-    drop(free);
-    let free = std::net::TcpListener::bind("127.0.0.5:0").unwrap();
-    let metrics = free.local_addr().unwrap().to_string();
-    drop(free);
-    let args = [
-        "--data-dir",
-        dir.path().to_str().unwrap(),
-        "--listeners",
-        &address,
-        "--weir.metrics.listen",
-        &metrics,
-    ];
+    let mut broker =
+        small_broker(&["--listeners", &free_address(), "--weir.metrics.listen", &free_address()]);
     for _ in 0..5 {
-        let mut child = weir(&args).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        assert!(line.starts_with("listening on"), "the broker starts");
+        broker.restart();
         // Open connections with pending I/O make the kernel's cleanup after the kill take longer.
-        let mut clients: Vec<Client> = (0..50).map(|_| Client::connect(&address)).collect();
+        let mut clients: Vec<Client> = (0..50).map(|_| broker.client()).collect();
         clients.iter_mut().for_each(|client| drop(advertised_address(client)));
-        child.kill().unwrap();
-        child.wait().unwrap();
+        broker.kill();
     }
 }
 
@@ -200,15 +150,16 @@ fn killed_broker_restarts_immediately_on_same_port() {
 /// send to every broker list each group and partition once.
 #[test]
 fn shards_advertised_as_brokers_own_the_partitions_they_lead() {
-    let broker = Listening::start(&[
+    let broker = small_broker(&[
         "--listeners",
         "PLAINTEXT://127.0.0.1:0",
         "--weir.shards",
         "2",
         "--weir.shards.as.brokers",
         "true",
-    ]);
-    let mut client = Client::connect(&broker.addresses[0]);
+    ])
+    .start();
+    let mut client = broker.client();
     client.create("t", 4);
     let request = MetadataRequest { topics: None, ..Default::default() };
     let metadata: MetadataResponse = client.call(&request, 9);
@@ -270,8 +221,8 @@ fn a_wildcard_listener_advertises_the_host_name() {
     let host = runtime::process::host_name().unwrap();
     for advertised in ["", "0.0.0.0:0", "PLAINTEXT://:0"] {
         let broker =
-            Listening::start(&["--listen", "0.0.0.0:0", "--advertised.listeners", advertised]);
-        let (_, port) = broker.addresses[0].rsplit_once(':').unwrap();
+            small_broker(&["--listen", "0.0.0.0:0", "--advertised.listeners", advertised]).start();
+        let (_, port) = broker.address.rsplit_once(':').unwrap();
         assert_eq!(
             advertised_address(&mut Client::connect(&format!("127.0.0.1:{port}"))),
             format!("{host}:{port}")
@@ -281,9 +232,11 @@ fn a_wildcard_listener_advertises_the_host_name() {
 
 #[test]
 fn toml_is_read_from_a_file_that_is_named_like_a_properties_file() {
-    let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
+    let dir = temporary();
     let file = dir.path().join("weir.properties");
     std::fs::write(&file, "listeners = \"127.0.0.1:0\"\n[num]\npartitions = 7\n").unwrap();
-    let broker = Listening::start(&["--config", file.to_str().unwrap()]);
-    assert_eq!(settings(&mut Client::connect(&broker.addresses[0]), &["num.partitions"]), ["7"]);
+    let broker = small_broker(&["--config", file.to_str().unwrap()])
+        .default_flag("log.dirs", dir.path().join("data").display())
+        .start();
+    assert_eq!(settings(&mut broker.client(), &["num.partitions"]), ["7"]);
 }

@@ -1,9 +1,9 @@
 //! Connection limits and the log level change at run time, standalone and in a cluster.
 
-use crate::common::logged::{Logged, serve, temporary};
-use crate::common::{Broker, Client};
+use crate::common::{BrokerExt, Client, serve, start_broker, temporary};
 use model::ErrorCode;
 use std::time::Duration;
+use testkit::{Broker, free_port};
 use wire::ApiKey;
 use wire::messages::*;
 
@@ -64,17 +64,14 @@ fn knock(broker: &Broker) -> Client {
 }
 
 fn waits(client: &Client) -> bool {
-    client.stream.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
-    let is_waiting = client.stream.peek(&mut [0]).is_err();
-    client.stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-    is_waiting
+    client.is_silent_for(Duration::from_millis(300))
 }
 
 #[test]
 fn connection_limits_change_at_run_time_and_survive_a_restart() {
     for mode in MODES {
-        let mut broker = Broker::start(mode);
-        let mut admin = broker.client().with_long_timeout();
+        let mut broker = start_broker(mode);
+        let mut admin = broker.client();
         set(&mut admin, "", "max.connections", Some("1"));
         let mut second = knock(&broker);
         assert!(waits(&second), "{mode:?}");
@@ -86,7 +83,7 @@ fn connection_limits_change_at_run_time_and_survive_a_restart() {
         assert!(knock(&broker).receive().is_some(), "{mode:?}");
         set(&mut admin, "1", "max.connections", None);
         broker.kill_and_restart();
-        let mut admin = broker.client().with_long_timeout();
+        let mut admin = broker.client();
         assert_eq!(describe(&mut admin, BROKER, "max.connections").value.unwrap(), "1");
         let mut second = knock(&broker);
         assert!(waits(&second), "{mode:?}");
@@ -98,8 +95,8 @@ fn connection_limits_change_at_run_time_and_survive_a_restart() {
 #[test]
 fn weir_log_level_survives_a_restart_but_a_root_logger_change_does_not() {
     for mode in MODES {
-        let mut broker = Broker::start(&[mode, &["--weir.log.level", "WARN"]].concat());
-        let client = &mut broker.client().with_long_timeout();
+        let mut broker = start_broker(&[mode, &["--weir.log.level", "WARN"]].concat());
+        let client = &mut broker.client();
         for (name, invalid) in
             [("weir.log.level", "loud"), ("max.connections", "0"), ("weir.fetch.linger.ms", "101")]
         {
@@ -125,7 +122,7 @@ fn weir_log_level_survives_a_restart_but_a_root_logger_change_does_not() {
             assert_eq!(alter(client, vec![invalid]), [error]);
         }
         broker.kill_and_restart();
-        let client = &mut broker.client().with_long_timeout();
+        let client = &mut broker.client();
         assert_eq!(level(client), "ERROR", "{mode:?}");
         assert_eq!(describe(client, BROKER, "weir.fetch.linger.ms").value.unwrap(), "0");
         set(client, "", "weir.log.level", None);
@@ -136,7 +133,7 @@ fn weir_log_level_survives_a_restart_but_a_root_logger_change_does_not() {
 #[test]
 fn changing_the_log_level_at_run_time_takes_effect_in_the_broker_log() {
     let dir = temporary();
-    let broker = Logged::start(serve(&[], dir.path(), &["--weir.log.level", "error"]));
+    let mut broker = serve(dir.path(), &["--weir.log.level", "error"]).start();
     set(&mut broker.client(), "1", "weir.log.level", Some("info"));
     let log = broker.stop();
     assert!(!log.contains("has started") && log.contains("from=ERROR to=INFO"), "{log}");
@@ -144,7 +141,7 @@ fn changing_the_log_level_at_run_time_takes_effect_in_the_broker_log() {
 
 #[test]
 fn changing_the_root_logger_needs_alter_configs_on_the_cluster() {
-    let broker = Broker::start(&["--authorizer.class.name", "StandardAuthorizer"]);
+    let broker = start_broker(&["--authorizer.class.name", "StandardAuthorizer"]);
     let errors = alter(&mut broker.client(), vec![change(LOGGER, "1", "root", Some("ERROR"))]);
     assert_eq!(errors, [ErrorCode::ClusterAuthorizationFailed]);
 }
@@ -152,7 +149,7 @@ fn changing_the_root_logger_needs_alter_configs_on_the_cluster() {
 #[test]
 fn settings_that_are_dynamic_in_kafka_are_stored_unless_a_file_would_be_refused() {
     for mode in MODES {
-        let mut broker = Broker::start(mode);
+        let mut broker = start_broker(mode);
         let values = [
             ("num.replica.fetchers", "4"),
             ("log.cleaner.backoff.ms", "100"),
@@ -170,7 +167,7 @@ fn settings_that_are_dynamic_in_kafka_are_stored_unless_a_file_would_be_refused(
         }
         broker.kill_and_restart();
         for (name, value) in values {
-            let entry = describe(&mut broker.client().with_long_timeout(), BROKER, name);
+            let entry = describe(&mut broker.client(), BROKER, name);
             assert_eq!((entry.value.as_deref(), entry.read_only), (Some(value), false), "{name}");
         }
     }
@@ -178,7 +175,7 @@ fn settings_that_are_dynamic_in_kafka_are_stored_unless_a_file_would_be_refused(
 
 #[test]
 fn dynamic_limit_of_a_listener_holds_new_connections_back() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let (mut admin, name) = (broker.client(), "listener.name.plaintext.max.connections");
     set(&mut admin, "1", name, Some("1"));
     let mut second = knock(&broker);
@@ -189,8 +186,8 @@ fn dynamic_limit_of_a_listener_holds_new_connections_back() {
 
 #[test]
 fn dynamic_plain_users_replace_those_of_the_file() {
-    let port = crate::common::free_port();
-    let broker = Broker::start(&[
+    let port = free_port();
+    let broker = start_broker(&[
         "--listeners",
         &format!("127.0.0.1:0,OUT://127.0.0.1:{port}"),
         "--listener.security.protocol.map=OUT:SASL_PLAINTEXT",

@@ -1,14 +1,15 @@
 //! Tests `weir remote check`, `repair` and `restore` on a tiered storage bucket that has lost
 //! metadata objects, as opposed to objects with records.
 
-use crate::common::logged::temporary;
+use crate::common::temporary;
 use crate::restore::{
-    admin, await_snapshot, await_upload, end_offset, file_named, kill, open_transaction, refused,
-    report, restored, source,
+    admin, await_snapshot, await_upload, end_offset, file_named, open_transaction, refused, report,
+    restored, source,
 };
-use crate::tiered_broker::{LATEST, TieredBroker, files, until};
+use crate::tiered_broker::{LATEST, TieredBroker, files};
 use crate::transactions::Transactional;
 use std::path::Path;
+use testkit::eventually;
 use wire::messages::*;
 
 const OFTEN: &str = "weir.remote.upload.interval.ms=50 offsets.topic.num.partitions=1";
@@ -35,7 +36,7 @@ fn transact(broker: &mut TieredBroker) -> i64 {
         ..Default::default()
     };
     let find = FindCoordinatorRequest { key: "g".to_owned(), ..Default::default() };
-    until("the commit", || {
+    eventually("the commit", || {
         let _: FindCoordinatorResponse = broker.client.call(&find, 2);
         let response: TxnOffsetCommitResponse = broker.client.call(&request, 5);
         response.topics[0].partitions[0].error_code == 0
@@ -48,7 +49,7 @@ fn transact(broker: &mut TieredBroker) -> i64 {
 
 fn await_cut(home: &Path) {
     let dry_run = || report("restore --dry-run", home, &home.join("unused"), 0);
-    until("the cut", || dry_run()["partitions"][0]["offsets_after_cut"] == 0);
+    eventually("the cut", || dry_run()["partitions"][0]["offsets_after_cut"] == 0);
 }
 
 #[test]
@@ -57,9 +58,9 @@ fn remote_check_reports_each_metadata_object_that_is_missing_from_the_bucket() {
     let (home, target) = (&broker.dir.path().to_owned(), temporary());
     let marker = transact(&mut broker);
     await_snapshot(home, "\"offset\":1");
-    until("the progress", || has_text(home, "cut/broker-1", "\"has_history\":true"));
+    eventually("the progress", || has_text(home, "cut/broker-1", "\"has_history\":true"));
     await_cut(home);
-    kill(&mut broker);
+    broker.process.kill();
     report("check", home, home, 0);
     let (time, head) = (file_named(home, "cut/time"), file_named(home, "head"));
     let is_history = |path: &&std::path::PathBuf| path.to_str().unwrap().contains("cut/offsets-");
@@ -93,11 +94,11 @@ fn a_rebuilt_partition_manifest_keeps_its_start_offset_and_its_restored_end_offs
     old.write(10);
     await_upload(&mut old, 99);
     admin(&old, "topic delete-records t --partition 0 --offset 25");
-    until("the start", || dry_run()["partitions"][0]["start_offset"] == 25);
+    eventually("the start", || dry_run()["partitions"][0]["start_offset"] == 25);
     transact(&mut old);
     await_cut(home);
     // The current restore point is put back later, so the restore drops the next transactions.
-    kill(&mut old);
+    old.process.kill();
     let cut = Vec::from_iter(
         files(&home.join("bucket"))
             .into_iter()
@@ -108,12 +109,12 @@ fn a_rebuilt_partition_manifest_keeps_its_start_offset_and_its_restored_end_offs
         crate::restore::settings(home, &format!("{OFTEN} weir.remote.delete.delay.ms=600000"))
     });
     let last = [transact(&mut old), transact(&mut old)][1];
-    kill(&mut old);
+    old.process.kill();
     cut.iter().for_each(|(bytes, path)| std::fs::write(path, bytes).unwrap());
     let (mut new, result) = restored(home, &old, "weir.remote.delete.delay.ms=600000");
     let end = end_offset(&result, "t");
     assert!(end < last, "{result:#}");
-    kill(&mut new);
+    new.process.kill();
     std::fs::remove_file(file_named(home, "head")).unwrap();
     report("repair --execute", home, home, 0);
     let result = dry_run();

@@ -1,10 +1,9 @@
 //! The broker with default settings in a cgroup whose memory limit the kernel enforces.
 
-use crate::common::logged::{Logged, refusal, serve, temporary};
-use crate::common::{batch, visit_all};
+use crate::common::{BrokerExt, batch, refusal, serve, temporary, visit_all};
 use model::ErrorCode;
 use std::path::{Path, PathBuf};
-use testkit::Command;
+use testkit::{Broker, try_eventually, unavailable};
 use wire::fetch::FetchPosition;
 
 const PARTITIONS: i32 = 12;
@@ -13,9 +12,9 @@ const PARTITIONS: i32 = 12;
 struct Cgroup(PathBuf);
 
 impl Cgroup {
-    /// Creates a cgroup with a memory limit of `mib` MiB. Returns `None`, after printing the
-    /// reason, if this user cannot create one.
-    fn with_limit(mib: u64) -> Option<Self> {
+    /// Creates a cgroup with a memory limit of `mib` MiB. The test ends as [`unavailable`] if this
+    /// user cannot create one.
+    fn with_limit(mib: u64) -> Self {
         let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let create = |line: &str| {
             let (tree, file) = match line.split(':').nth(1)? {
@@ -31,32 +30,25 @@ impl Cgroup {
             (limit.exists() && std::fs::write(limit, (mib << 20).to_string()).is_ok())
                 .then_some(group)
         };
-        let group = own.lines().find_map(create);
-        if group.is_none() {
-            println!("skipped: no cgroup with a memory limit can be created here");
-        }
-        group
+        own.lines()
+            .find_map(create)
+            .unwrap_or_else(|| unavailable("no cgroup with a memory limit can be created here"))
     }
 
-    fn serve(&self, data: &Path, args: &[&str]) -> Command {
+    fn serve(&self, data: &Path, args: &[&str]) -> Broker {
         let enter = format!("echo $$ > {}/cgroup.procs && exec \"$0\" \"$@\"", self.0.display());
-        serve(&["sh", "-c", &enter], data, args)
+        serve(data, args).launcher(&["sh", "-c", &enter])
     }
 }
 
 impl Drop for Cgroup {
     fn drop(&mut self) {
-        for _ in 0..100 {
-            if std::fs::remove_dir(&self.0).is_ok() {
-                return;
-            }
-            std::thread::sleep(std::time::Duration::from_millis(20));
-        }
+        let _ = try_eventually("the cgroup is empty", || std::fs::remove_dir(&self.0));
     }
 }
 
 /// Each of `producers` connections sends `batches` batches, four at a time, with acks=all.
-fn produce(broker: &Logged, producers: i32, batches: usize, batch: &[u8]) {
+fn produce(broker: &Broker, producers: i32, batches: usize, batch: &[u8]) {
     let send = |number: i32| {
         let mut client = broker.client();
         let frame = client.produce_frame("t", -1, &[(number % PARTITIONS, batch)]);
@@ -75,7 +67,7 @@ fn produce(broker: &Logged, producers: i32, batches: usize, batch: &[u8]) {
 }
 
 /// Each of `readers` connections reads a whole partition. Returns the number of batches read.
-fn consume(broker: &Logged, readers: i32) -> usize {
+fn consume(broker: &Broker, readers: i32) -> usize {
     let read = |number: i32| {
         let (request, mut count) = (FetchPosition { partition: number % PARTITIONS, offset: 0 }, 0);
         assert_eq!(
@@ -91,11 +83,12 @@ fn consume(broker: &Logged, readers: i32) -> usize {
 }
 
 #[test]
+#[ignore = "needs a memory cgroup: cargo xtask check"]
 fn broker_limited_to_128_mib_serves_many_clients_and_recovers_after_a_kill() {
-    let Some(group) = Cgroup::with_limit(128) else { return };
+    let group = Cgroup::with_limit(128);
     for io in ["auto", "epoll"] {
         let data = temporary();
-        let start = || Logged::start(group.serve(data.path(), &["--weir.io", io]));
+        let start = || group.serve(data.path(), &["--weir.io", io]).start();
         let broker = start();
         broker.client().create("t", PARTITIONS);
         // Produces about 350 MB in 900 kB batches, then 100 MB in small ones while consumers read.
@@ -105,28 +98,30 @@ fn broker_limited_to_128_mib_serves_many_clients_and_recovers_after_a_kill() {
             assert!(consume(&broker, 48) >= 4 * 96 * 4);
         });
         drop(broker);
-        let broker = start();
+        let mut broker = start();
         assert_eq!(consume(&broker, PARTITIONS), 96 * (4 + 64), "{io}");
         assert!(broker.stop().contains("128 MiB of memory"));
     }
 }
 
 #[test]
+#[ignore = "needs a memory cgroup: cargo xtask check"]
 fn broker_recovers_all_records_from_journals_larger_than_its_memory_limit() {
-    let Some(group) = Cgroup::with_limit(128) else { return };
+    let group = Cgroup::with_limit(128);
     let data = temporary();
     let large = ["--weir.shards", "2", "--weir.journal.bytes", "100663296"];
-    let broker = Logged::start(serve(&[], data.path(), &large));
+    let broker = serve(data.path(), &large).start();
     broker.client().create("t", PARTITIONS);
     produce(&broker, PARTITIONS, 400, &batch(8, 1_000));
     drop(broker);
-    let broker = Logged::start(group.serve(data.path(), &[]));
+    let broker = group.serve(data.path(), &[]).start();
     assert_eq!(consume(&broker, PARTITIONS), 400 * PARTITIONS as usize);
 }
 
 #[test]
+#[ignore = "needs a memory cgroup: cargo xtask check"]
 fn startup_fails_with_advice_when_the_cgroup_memory_limit_is_too_low() {
-    let Some(group) = Cgroup::with_limit(24) else { return };
+    let group = Cgroup::with_limit(24);
     let top = temporary();
     let data = top.path().join("data");
     let line = refusal(group.serve(&data, &[]), &data);

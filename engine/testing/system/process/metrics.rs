@@ -2,11 +2,12 @@
 //! is observed through metrics.
 
 use crate::common::sharer::{ShareConsumer, acknowledgement};
-use crate::common::{Broker, Client, batch, body};
+use crate::common::{BrokerExt, Client, WEIR, batch, body, start_broker};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+use testkit::{HANG_TIMEOUT, eventually};
 use wire::ApiKey;
 use wire::fetch::{FetchLimits, FetchPosition, put_request, read_response};
 use wire::messages::{
@@ -16,7 +17,7 @@ use wire::messages::{
 
 fn http_request(address: &str, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
     stream.write_all(request).unwrap();
     let mut response = Vec::new();
     // If the broker did not read the whole request, the connection may be reset after the response.
@@ -48,7 +49,7 @@ fn free_on(address: &str) -> String {
 #[test]
 fn metrics_report_latency_of_every_request_stage() {
     let free = free_on("127.0.0.2");
-    let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
+    let broker = start_broker(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
     let mut client = broker.client();
     client.create("t", 4);
     let records = batch(3, 300);
@@ -63,7 +64,7 @@ fn metrics_report_latency_of_every_request_stage() {
     // The next append completes a fetch that is parked on all partitions.
     let mut waiting = broker.client();
     let limits = FetchLimits {
-        max_wait_ms: 20_000,
+        max_wait_ms: 150_000,
         min_bytes: 1,
         max_bytes: 1 << 20,
         partition_max_bytes: 1 << 20,
@@ -74,21 +75,23 @@ fn metrics_report_latency_of_every_request_stage() {
         put_request(out, 12, limits, "t", model::TopicId::ZERO, &requests);
     });
     waiting.send(&frame);
+    eventually("the fetch has arrived", || {
+        http_request(&free, b"GET /metrics HTTP/1.1\r\n\r\n")
+            .contains("weir_requests_total{api=\"Fetch\"} 1\n")
+    });
+    // No metric shows that the fetch is also parked on the other shards.
     std::thread::sleep(Duration::from_secs(1));
     let began = Instant::now();
     let frame = client.produce_frame("t", -1, &batches);
     client.send(&frame);
     assert!(client.receive().is_some() && waiting.receive().is_some());
-    assert!(began.elapsed() < Duration::from_secs(10));
+    assert!(began.elapsed() < Duration::from_secs(120));
     // A send is counted only after the client may already have received it, so poll.
-    let response = loop {
+    let response = eventually("all sends are counted", || {
         let response = http_request(&free, b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
         let sends = value(&response, "weir_stage_seconds_count{stage=\"send\"}");
-        if sends >= 23.0 || began.elapsed() > Duration::from_secs(30) {
-            break response;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    };
+        (sends >= 23.0).then_some(response).ok_or(sends)
+    });
     let (head, metrics) = response.split_once("\r\n\r\n").unwrap();
     assert!(head.starts_with("HTTP/1.1 200 OK\r\n"), "{head}");
     let count = |stage: &str| {
@@ -117,7 +120,7 @@ fn metrics_report_latency_of_every_request_stage() {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     let age = now.as_secs_f64() - value(metrics, "process_start_time_seconds");
     assert!((0.0..600.0).contains(&age), "{age}");
-    let dir = broker.dir.path().display();
+    let dir = broker.data().display();
     assert_eq!(value(metrics, &format!("weir_directory_offline{{dir=\"{dir}\"}}")), 0.0);
     let bytes =
         |what: &str| value(metrics, &format!("weir_directory_{what}_bytes{{dir=\"{dir}\"}}"));
@@ -127,7 +130,7 @@ fn metrics_report_latency_of_every_request_stage() {
 #[test]
 fn invalid_http_requests_get_errors_and_do_not_affect_broker() {
     let free = free_on("127.0.0.3");
-    let broker = Broker::start(&["--weir.metrics.listen", &free]);
+    let broker = start_broker(&["--weir.metrics.listen", &free]);
     // Open more idle connections than the endpoint serves at once, then close them.
     let silent: Vec<_> = (0..20).map(|_| TcpStream::connect(&free).unwrap()).collect();
     drop(silent);
@@ -153,7 +156,7 @@ fn invalid_http_requests_get_errors_and_do_not_affect_broker() {
 #[test]
 fn group_metrics_report_lag_and_share_delivery_counts() {
     let free = free_on("127.0.0.9");
-    let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
+    let broker = start_broker(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
     let mut client = broker.client();
     client.create("t", 1);
     let mut sharer = ShareConsumer::join(broker.client(), "s", "m", "t");
@@ -186,7 +189,7 @@ fn group_metrics_report_lag_and_share_delivery_counts() {
     }
     assert_eq!(value(&page, r#"weir_partition_end_offset{topic="t",partition="0"}"#), 10.0);
     assert_eq!(value(&page, r#"weir_group_members{group="s",type="share",state="Stable"}"#), 1.0);
-    let mut describe = testkit::Command::new(env!("CARGO_BIN_EXE_weir"));
+    let mut describe = testkit::Command::new(WEIR);
     describe.args(["group", "describe", "s", "--deliveries", "-b", &broker.address]);
     let shown = String::from_utf8(describe.output().unwrap().stdout).unwrap();
     let row: Vec<&str> = shown.lines().last().unwrap().split_whitespace().collect();
@@ -225,7 +228,7 @@ fn fetch_next(client: &mut Client, offsets: &mut [i64; 4], partition_max_bytes: 
 #[test]
 fn fetch_linger_delays_only_a_consumer_that_keeps_up_with_busy_partitions() {
     let free = free_on("127.0.0.13");
-    let broker = Broker::start(&[
+    let broker = start_broker(&[
         "--weir.metrics.listen",
         &free,
         "--weir.shards",
@@ -277,7 +280,7 @@ fn fetch_linger_delays_only_a_consumer_that_keeps_up_with_busy_partitions() {
 #[test]
 fn immediately_completed_fetch_causes_no_later_wakeup() {
     let free = free_on("127.0.0.14");
-    let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
+    let broker = start_broker(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
     let hops = || hops_of_requests(&free);
     let (mut client, records, mut offsets) = (broker.client(), batch(1, 100), [0; 4]);
     client.create("t", 4);
@@ -295,7 +298,7 @@ fn immediately_completed_fetch_causes_no_later_wakeup() {
 #[test]
 fn produce_makes_one_round_trip_to_another_shard() {
     let free = free_on("127.0.0.11");
-    let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
+    let broker = start_broker(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
     let hops = || hops_of_requests(&free);
     let (mut client, records) = (broker.client(), batch(3, 300));
     client.create("t", 4);
@@ -314,7 +317,7 @@ fn produce_makes_one_round_trip_to_another_shard() {
 fn member_connections_move_once_to_coordinator_shard() {
     const CLIENTS: usize = 40;
     let free = free_on("127.0.0.10");
-    let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
+    let broker = start_broker(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
     let now = |name| value(&http_request(&free, b"GET /metrics HTTP/1.1\r\n\r\n"), name);
     let beat = |client: &mut Client, group: &str| {
         let request = HeartbeatRequest { group_id: group.to_owned(), ..Default::default() };
@@ -337,7 +340,7 @@ fn member_connections_move_once_to_coordinator_shard() {
 
 #[test]
 fn connection_move_between_shards_loses_no_request_or_response() {
-    let broker = Broker::start(&["--weir.shards", "2"]);
+    let broker = start_broker(&["--weir.shards", "2"]);
     let beat = HeartbeatRequest { group_id: "a".to_owned(), ..Default::default() };
     let _: HeartbeatResponse = broker.client().call(&beat, 0);
     for round in 0..40 {

@@ -1,30 +1,24 @@
 //! What the metrics port reports while a node starts, serves, fails and loses its quorum.
 
-use crate::common::logged::temporary;
-use crate::common::{Broker, Client, batch, fetch_all, free_port, weir};
+use crate::common::{BrokerExt, Client, batch, fetch_all, small_broker, start_broker};
 use model::ErrorCode;
-use runtime::fs::TemporaryDir;
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
+use testkit::{Broker, Cluster, eventually, free_address};
 use wire::messages::*;
 
-/// Sends an HTTP GET to a local port. Returns the status and body of the response, or `None` if the
-/// port is closed.
-pub(crate) fn get(port: u16, path: &str) -> Option<(u16, String)> {
-    let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", port)).ok()?, String::new());
-    write!(stream, "GET {path} HTTP/1.1\r\n\r\n").ok()?;
-    stream.read_to_string(&mut response).ok()?;
+/// Sends an HTTP GET to the metrics endpoint. Returns the status and body of the response, or `None`
+/// if the port is closed.
+pub(crate) fn get(node: &Broker, path: &str) -> Option<(u16, String)> {
+    let response = node.get(path).ok()?;
     let (head, body) = response.split_once("\r\n\r\n")?;
     Some((head[9..12].parse().unwrap(), body.to_owned()))
 }
 
 /// Fetches a Prometheus metrics page, and asserts that every series follows its `# TYPE` line and
 /// that none is repeated.
-pub(crate) fn page(port: u16, path: &str) -> String {
-    let (status, body) = get(port, path).unwrap();
+pub(crate) fn page(node: &Broker, path: &str) -> String {
+    let (status, body) = get(node, path).unwrap();
     assert_eq!(status, 200, "{body}");
     let (mut seen, mut family) = (BTreeSet::new(), "no family");
     for line in body.lines().filter(|line| !line.starts_with("# HELP ")) {
@@ -41,22 +35,8 @@ pub(crate) fn sum(page: &str, prefix: &str) -> f64 {
     samples.map(|line| line.rsplit_once(' ').unwrap().1.parse::<f64>().unwrap()).sum()
 }
 
-#[track_caller]
-fn eventually<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
-    let until = Instant::now() + Duration::from_secs(120);
-    loop {
-        if let Some(result) = attempt() {
-            return result;
-        }
-        assert!(Instant::now() < until, "the condition never became true");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
-fn standalone(settings: &[&str]) -> (Broker, u16) {
-    let port = free_port();
-    let listen = format!("--weir.metrics.listen=127.0.0.1:{port}");
-    (Broker::start(&[&[&*listen, "--weir.shards", "2"], settings].concat()), port)
+fn standalone(settings: &[&str]) -> Broker {
+    start_broker(&[&["--weir.metrics.listen=127.0.0.1:0", "--weir.shards", "2"], settings].concat())
 }
 
 /// Commits `offset` for the partitions of topic `t`, if this broker is the coordinator.
@@ -75,70 +55,41 @@ fn commit(client: &mut Client, group: &str, partitions: i32, offset: i64) -> Opt
     response.topics[0].partitions.iter().all(|one| one.error_code == 0).then_some(())
 }
 
-/// A node process of a cluster. Dropping it kills the process with SIGKILL.
-struct Node {
-    child: Child,
-    port: u16,
-    metrics: u16,
-    _dir: TemporaryDir,
+/// A stopped node whose metrics address is known before it listens.
+fn node(roles: &str) -> Broker {
+    small_broker(&[
+        "--process.roles",
+        roles,
+        "--weir.metrics.listen",
+        &free_address(),
+        "--weir.shards=1",
+    ])
 }
 
-impl Node {
-    fn start(id: usize, roles: &str, controllers: &[u16]) -> Self {
-        let (port, metrics, dir) = (free_port(), free_port(), temporary());
-        let servers: Vec<_> = controllers.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        let listeners = match roles {
-            "broker" => format!("127.0.0.1:{port}"),
-            "controller" => format!("CONTROLLER://{}", servers[id - 1]),
-            _ => format!("127.0.0.1:{port},CONTROLLER://{}", servers[id - 1]),
-        };
-        let mut command = weir(&[
-            &format!("--process.roles={roles}"),
-            &format!("--node.id={id}"),
-            &format!("--controller.quorum.bootstrap.servers={}", servers.join(",")),
-            &format!("--listeners={listeners}"),
-            &format!("--log.dirs={}", dir.path().display()),
-            &format!("--weir.metrics.listen=127.0.0.1:{metrics}"),
-            "--weir.shards=1",
-        ]);
-        let child = command.stdout(Stdio::null()).spawn().unwrap();
-        Self { child, port, metrics, _dir: dir }
-    }
-
-    fn until_readyz(&self, status: u16, reason: &str) {
-        let is_wanted = |got: &(u16, String)| got.0 == status && got.1.contains(reason);
-        eventually(|| get(self.metrics, "/readyz").filter(is_wanted));
-        assert_eq!(get(self.metrics, "/livez").unwrap().0, 200);
-    }
-
-    fn client(&self) -> Client {
-        Client::connect(&format!("127.0.0.1:{}", self.port)).with_long_timeout()
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+fn await_readyz(node: &Broker, status: u16, reason: &str) {
+    eventually(reason, || match get(node, "/readyz") {
+        Some((code, body)) if code == status && body.contains(reason) => Ok(()),
+        other => Err(other),
+    });
+    assert_eq!(get(node, "/livez").unwrap().0, 200);
 }
 
 #[test]
 fn traffic_errors_and_latency_are_counted_by_topic_and_api() {
-    let (broker, port) = standalone(&["--weir.metrics.names=kafka", "--message.max.bytes=2000"]);
+    let broker = standalone(&["--weir.metrics.names=kafka", "--message.max.bytes=2000"]);
     let (mut client, records) = (broker.client(), batch(3, 100));
     client.create("t", 1);
     assert_eq!(client.try_create("t", 1), ErrorCode::TopicAlreadyExists);
     for _ in 0..5 {
         assert_eq!(client.produce("t", -1, &records).unwrap().0, 0);
         // Each metrics scrape drains the shards' counters, and must not lose any count.
-        page(port, "/metrics");
+        page(&broker, "/metrics");
     }
     assert_ne!(client.produce("t", -1, &batch(3, 1000)).unwrap().0, 0);
     assert_ne!(client.produce("missing", -1, &records).unwrap().0, 0);
     assert_eq!(fetch_all(&mut client, 0, 0).0.len(), 5);
     assert_eq!(fetch_all(&mut client, 0, 99).1, ErrorCode::OffsetOutOfRange);
-    let (metrics, bytes) = (page(port, "/metrics"), 5.0 * records.len() as f64);
+    let (metrics, bytes) = (page(&broker, "/metrics"), 5.0 * records.len() as f64);
     for (series, wanted) in [
         (r#"weir_topic_bytes_in_total{topic="t"}"#, bytes),
         (r#"weir_topic_bytes_out_total{topic="t"}"#, bytes),
@@ -164,8 +115,8 @@ fn traffic_errors_and_latency_are_counted_by_topic_and_api() {
 
 #[test]
 fn topics_beyond_the_first_thousand_share_one_series() {
-    let (broker, port) = standalone(&[]);
-    let mut client = broker.client().with_long_timeout();
+    let broker = standalone(&[]);
+    let mut client = broker.client();
     let names: Vec<String> = (0..1010).map(|number| format!("t{number}")).collect();
     let topic = |name: &String| CreatableTopic { name: name.clone(), ..Default::default() };
     let topics = names.iter().map(topic).collect();
@@ -173,7 +124,7 @@ fn topics_beyond_the_first_thousand_share_one_series() {
     let _: CreateTopicsResponse = client.call(&create, 7);
     // A rejected batch still counts in its topic's metrics, and needs no disk write.
     names.iter().for_each(|name| assert_ne!(client.produce(name, 1, b"no batch").unwrap().0, 0));
-    let metrics = page(port, "/metrics");
+    let metrics = page(&broker, "/metrics");
     assert_eq!(metrics.matches("\nweir_topic_bytes_in_total{").count(), 1001);
     assert_eq!(sum(&metrics, "weir_topic_requests_total{"), 1010.0);
     assert_eq!(sum(&metrics, "weir_topic_requests_total{topic=\"(other)\""), 10.0);
@@ -181,49 +132,52 @@ fn topics_beyond_the_first_thousand_share_one_series() {
 
 #[test]
 fn idle_connections_do_not_block_the_metrics_port_and_group_labels_are_escaped() {
-    let (broker, port) = standalone(&[]);
+    let broker = standalone(&[]);
     let mut client = broker.client();
     client.create("t", 1);
-    eventually(|| commit(&mut client, "<b>\x1b[2J\"\n", 1, 0));
-    let _ = runtime::process::raise_open_files();
+    eventually("the commit succeeds", || commit(&mut client, "<b>\x1b[2J\"\n", 1, 0));
+
     let idle: Vec<_> =
-        (0..1000).map(|_| TcpStream::connect(("127.0.0.1", port)).unwrap()).collect();
-    assert_eq!(get(port, "/readyz").unwrap(), (200, "ok\n".to_owned()));
-    assert!(sum(&page(port, "/metrics"), "process_open_fds") < 500.0);
-    let groups = page(port, "/metrics/groups");
+        (0..1000).map(|_| TcpStream::connect(broker.metrics_address()).unwrap()).collect();
+    assert_eq!(get(&broker, "/readyz").unwrap(), (200, "ok\n".to_owned()));
+    assert!(sum(&page(&broker, "/metrics"), "process_open_fds") < 500.0);
+    let groups = page(&broker, "/metrics/groups");
     assert!(groups.contains(r#"weir_group_epoch{group="<b>\\u{1b}[2J\"\n"}"#), "{groups}");
     drop(idle);
 }
 
 #[test]
 fn metrics_port_responds_before_a_broker_is_ready_and_also_on_a_controller() {
-    let controllers = [free_port()];
-    let broker = Node::start(2, "broker", &controllers);
-    broker.until_readyz(503, "waiting for the active controller");
-    let metrics = page(broker.metrics, "/metrics");
+    let mut cluster = Cluster::new(1..=2, |id| node(if id == 1 { "controller" } else { "broker" }));
+    let [controller, broker] = &mut cluster.nodes[..] else { unreachable!() };
+    broker.spawn().unwrap();
+    await_readyz(broker, 503, "waiting for the active controller");
+    let metrics = page(broker, "/metrics");
     assert!(metrics.contains("\nweir_ready 0\n") && metrics.contains("\nweir_broker_fenced 1\n"));
-    page(broker.metrics, "/metrics/groups");
-    let controller = Node::start(1, "controller", &controllers);
-    controller.until_readyz(200, "ok");
-    broker.until_readyz(200, "ok");
+    page(broker, "/metrics/groups");
+    controller.spawn().unwrap();
+    await_readyz(controller, 200, "ok");
+    await_readyz(broker, 200, "ok");
     let active = |page: &String| sum(page, "weir_cluster_brokers{state=\"active\"}") == 1.0;
-    let metrics = eventually(|| Some(page(controller.metrics, "/metrics")).filter(active));
+    let metrics = eventually("the metrics have the expected values", || {
+        Some(page(controller, "/metrics")).filter(active)
+    });
     assert_eq!(sum(&metrics, "weir_controller_active "), 1.0);
     let mut client = broker.client();
     client.create("t", 1);
     assert_eq!(client.try_create("t", 1), ErrorCode::TopicAlreadyExists);
-    let metrics = page(broker.metrics, "/metrics");
+    let metrics = page(broker, "/metrics");
     assert_eq!(sum(&metrics, "weir_requests_failed_total{api=\"CreateTopics\"}"), 1.0);
     assert_eq!(sum(&metrics, "weir_controller_known "), 1.0);
 }
 
 #[test]
 fn cluster_metrics_report_the_lag_of_every_partition_and_a_lost_quorum() {
-    let controllers = [(); 3].map(|()| free_port());
-    let mut nodes: Vec<_> =
-        (1..=3).map(|id| Node::start(id, "broker,controller", &controllers)).collect();
-    nodes.iter().for_each(|node| node.until_readyz(200, "ok"));
-    let mut clients: Vec<Client> = nodes.iter().map(Node::client).collect();
+    let mut cluster = Cluster::new(1..=3, |_| node("broker,controller"));
+    cluster.start();
+    let mut nodes = cluster.nodes;
+    nodes.iter().for_each(|node| await_readyz(node, 200, "ok"));
+    let mut clients: Vec<Client> = nodes.iter().map(Broker::client).collect();
     let placed = |partition_index| CreatableReplicaAssignment {
         partition_index,
         broker_ids: vec![partition_index + 1],
@@ -240,16 +194,20 @@ fn cluster_metrics_report_the_lag_of_every_partition_and_a_lost_quorum() {
     }
     let records = builder.finish(model::Compression::None).to_vec();
     for (partition, client) in (0..).zip(&mut clients) {
-        eventually(|| {
+        eventually("the leader accepts records", || {
             let frame = client.produce_frame("t", -1, &[(partition, &records)]);
             client.send(&frame);
             (client.read_produce_response()?[0].1 == 0).then_some(())
         });
     }
-    eventually(|| clients.iter_mut().find_map(|client| commit(client, "g", 3, 4)));
-    let of_all = |path| nodes.iter().map(|node| page(node.metrics, path)).collect::<String>();
+    eventually("the commit succeeds", || {
+        clients.iter_mut().find_map(|client| commit(client, "g", 3, 4))
+    });
+    let of_all = |path| nodes.iter().map(|node| page(node, path)).collect::<String>();
     let is_dated = |pages: &String| sum(pages, "weir_group_lag_seconds{") >= 3.0 * 3600.0;
-    let groups = eventually(|| Some(of_all("/metrics/groups")).filter(is_dated));
+    let groups = eventually("the metrics have the expected values", || {
+        Some(of_all("/metrics/groups")).filter(is_dated)
+    });
     assert_eq!(groups.matches("\nweir_group_lag_records{").count(), 3);
     assert_eq!(sum(&groups, "weir_group_lag_records{group=\"g\""), 18.0);
     let metrics = of_all("/metrics");
@@ -259,7 +217,7 @@ fn cluster_metrics_report_the_lag_of_every_partition_and_a_lost_quorum() {
     );
 
     nodes.truncate(1);
-    nodes[0].until_readyz(503, "metadata is stale");
+    await_readyz(&nodes[0], 503, "metadata is stale");
     let wanted = [
         "metadata_stale 1",
         "broker_fenced 1",
@@ -267,8 +225,8 @@ fn cluster_metrics_report_the_lag_of_every_partition_and_a_lost_quorum() {
         "controller_known 0",
         "ready 0",
     ];
-    eventually(|| {
-        let metrics = page(nodes[0].metrics, "/metrics");
+    eventually("the metrics have the expected values", || {
+        let metrics = page(&nodes[0], "/metrics");
         wanted.iter().all(|line| metrics.contains(&format!("\nweir_{line}\n"))).then_some(())
     });
 }

@@ -1,12 +1,13 @@
 //! OAUTHBEARER on one broker: rejections, sessions, key rotation and outages of the provider.
 
-use crate::common::logged::{Logged, WEIR, temporary};
-use crate::common::{Client, batch, fetch_all, free_port, retry_up_to_three_times, weir};
+use crate::common::{
+    BrokerExt, Client, batch, fetch_all, retry_up_to_three_times, serve, small_broker, temporary,
+};
 use crate::oauth_provider::*;
 use serde_json::json;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use testkit::Command;
+use testkit::{Broker, eventually, free_port};
 use wire::ApiKey;
 use wire::messages::*;
 
@@ -28,19 +29,17 @@ fn arguments(dir: &Path, url: &str, more: &str) -> Vec<String> {
     vec!["--config".to_owned(), file.display().to_string()]
 }
 
-fn start(dir: &Path, url: &str, more: &str) -> Logged {
-    let mut command = weir(&[]);
-    command.args(arguments(dir, url, more));
-    Logged::start(command)
+fn start(dir: &Path, url: &str, more: &str) -> Broker {
+    small_broker(&[]).args(arguments(dir, url, more)).start()
 }
 
-fn metric(broker: &Logged, name: &str) -> u64 {
+fn metric(broker: &Broker, name: &str) -> u64 {
     let (page, prefix) = (broker.metrics(), format!("{name}{{listener=\"SSO\"}} "));
     assert_has_no_secret(&page);
     page.lines().find_map(|line| line.strip_prefix(&prefix)).expect(name).parse().unwrap()
 }
 
-fn accepts(broker: &Logged, key: &Key) -> bool {
+fn accepts(broker: &Broker, key: &Key) -> bool {
     authenticate(&mut broker.client(), &key.sign(json!({}))).is_ok()
 }
 
@@ -58,7 +57,7 @@ fn exchange_unframed(client: &mut Client, message: &[u8]) -> Option<Vec<u8>> {
 #[test]
 fn invalid_tokens_get_kafkas_error_and_never_appear_in_any_output() {
     let (dir, provider) = (temporary(), Provider::start());
-    let broker = start(dir.path(), &format!("{}/keys", provider.url), "");
+    let mut broker = start(dir.path(), &format!("{}/keys", provider.url), "");
     let (key, valid) = (provider.key(), provider.key().sign(json!({})));
     let payload = valid.split('.').nth(1).unwrap();
     let invalid = [
@@ -167,26 +166,26 @@ fn cached_signing_keys_work_during_a_provider_outage_and_a_removed_key_is_reject
     provider.state().fault = Some((503, "starting"));
     let often = "sasl.oauthbearer.jwks.endpoint.refresh.ms=100\n\
                  sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms=100";
-    let broker = start(dir.path(), &format!("{}/keys", provider.url), often);
+    let mut broker = start(dir.path(), &format!("{}/keys", provider.url), often);
     let first = provider.key();
     assert!(!accepts(&broker, &first));
-    assert!(broker.page("/readyz").contains("has not loaded an OAuth key set"));
+    assert!(broker.get("/readyz").unwrap().contains("has not loaded an OAuth key set"));
     provider.state().fault = None;
-    until("the broker has keys", || metric(&broker, "weir_oauth_keys") == 1);
+    eventually("the broker has keys", || metric(&broker, "weir_oauth_keys") == 1);
     let huge: &str = format!("{{\"keys\":[{}0]}}", "0,".repeat(1 << 20)).leak();
     for fault in [(500, ""), (200, "<html>"), (200, huge), (503, huge)] {
         provider.state().fault = Some(fault);
         let failures = || metric(&broker, "weir_oauth_key_fetch_failures_total");
         let before = failures();
-        until("fetches fail", || failures() >= before + 2);
+        eventually("fetches fail", || failures() >= before + 2);
         assert!(accepts(&broker, &first), "{fault:?}");
     }
     provider.state().fault = Some((200, "{\"keys\":[]}"));
-    until("the withdrawn last key is rejected", || !accepts(&broker, &first));
-    assert!(broker.page("/readyz").starts_with("HTTP/1.1 200"));
+    eventually("the withdrawn last key is rejected", || !accepts(&broker, &first));
+    assert!(broker.get("/readyz").unwrap().starts_with("HTTP/1.1 200"));
     provider.state().keys = vec![Key::new("second")];
     provider.state().fault = None;
-    until("the broker has keys again", || metric(&broker, "weir_oauth_keys") == 1);
+    eventually("the broker has keys again", || metric(&broker, "weir_oauth_keys") == 1);
     assert!(!accepts(&broker, &first));
     assert!(accepts(&broker, &provider.key()));
     let log = broker.stop();
@@ -229,14 +228,14 @@ fn env_variables_configure_a_jwks_file_that_can_be_replaced_at_run_time() {
     let (dir, old, new) = (temporary(), Key::new("old"), Key::new("new"));
     let file = dir.path().join("keys.json");
     std::fs::write(&file, key_set(std::slice::from_ref(&old))).unwrap();
-    let mut command = Command::new(WEIR);
-    command.args(["serve", "--from-env", "--weir.metrics.listen=127.0.0.1:0", "--log.dirs"]);
-    command.arg(dir.path().join("data")).args(["--weir.tail.shared=none", "--weir.shards=1"]);
-    command.env("KAFKA_LISTENERS", format!("MY_SSO://127.0.0.1:{}", free_port()));
-    command.env("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "MY_SSO:SASL_PLAINTEXT");
-    command.env("KAFKA_SASL_ENABLED_MECHANISMS", "OAUTHBEARER");
-    command.env("KAFKA_SASL_OAUTHBEARER_EXPECTED_AUDIENCE", "weir");
-    command.env("KAFKA_LISTENER_NAME_MY_SSO_SASL_OAUTHBEARER_EXPECTED_ISSUER", "idp");
+    let mut broker = serve(&dir.path().join("data"), &["--from-env", "--weir.shards=1"])
+        .without_defaults()
+        .default_flag("log.dirs", dir.path().join("data").display())
+        .env("KAFKA_LISTENERS", format!("MY_SSO://127.0.0.1:{}", free_port()))
+        .env("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "MY_SSO:SASL_PLAINTEXT")
+        .env("KAFKA_SASL_ENABLED_MECHANISMS", "OAUTHBEARER")
+        .env("KAFKA_SASL_OAUTHBEARER_EXPECTED_AUDIENCE", "weir")
+        .env("KAFKA_LISTENER_NAME_MY_SSO_SASL_OAUTHBEARER_EXPECTED_ISSUER", "idp");
     for (name, value) in [
         ("SASL_OAUTHBEARER_JWKS_ENDPOINT_URL", format!("file:{}", file.display())),
         ("SASL_OAUTHBEARER_SUB_CLAIM_NAME", "azp".to_owned()),
@@ -247,9 +246,9 @@ fn env_variables_configure_a_jwks_file_that_can_be_replaced_at_run_time() {
         ),
         ("CONNECTIONS_MAX_REAUTH_MS", "600000".to_owned()),
     ] {
-        command.env(format!("KAFKA_LISTENER_NAME_MY_SSO_OAUTHBEARER_{name}"), value);
+        broker = broker.env(&format!("KAFKA_LISTENER_NAME_MY_SSO_OAUTHBEARER_{name}"), value);
     }
-    let broker = Logged::start(command);
+    let broker = broker.start();
     let result = |key: &Key| authenticate(&mut broker.client(), &key.sign(json!({"azp": "shop"})));
     assert_eq!(result(&old), Ok(600_000));
     assert!(!accepts(&broker, &old), "the token lacks the claim azp");
@@ -295,12 +294,11 @@ fn log_of_a_shadow_with_three_tokens() -> String {
     let config = provider.client_file(dir.path(), "shadow");
     let of = ["--weir.shadow.of", &source.address, "--weir.shadow.command.config"];
     let args = [&of[..], &[config.to_str().unwrap(), "--weir.shards=1"]].concat();
-    let shadow =
-        Logged::start(crate::common::logged::serve(&[], &dir.path().join("shadow"), &args));
+    let mut shadow = serve(&dir.path().join("shadow"), &args).start();
     for round in 1..=3 {
-        until("the shadow has a new token", || provider.state().tokens_issued >= round);
+        eventually("the shadow has a new token", || provider.state().tokens_issued >= round);
         assert_eq!(producer.produce("t", -1, &batch(1, 10)).unwrap().0, 0);
-        until("the record is replicated", || {
+        eventually("the record is replicated", || {
             fetch_all(&mut shadow.client(), 0, 0).0.len() == round
         });
     }

@@ -1,10 +1,10 @@
 //! Three nodes that authenticate to each other with short-lived OAUTHBEARER tokens.
 
-use crate::common::logged::{Logged, temporary};
-use crate::common::{Client, batch, free_port, weir};
+use crate::common::{BrokerExt, Client, batch, small_broker, temporary};
 use crate::oauth_provider::*;
 use serde_json::json;
 use std::path::Path;
+use testkit::{Broker, Cluster, eventually, free_port};
 
 /// The properties of a combined node, as they would be written for Kafka.
 fn properties(dir: &Path, provider: &Provider, ports: &[[u16; 2]], id: usize) -> String {
@@ -37,18 +37,16 @@ fn properties(dir: &Path, provider: &Provider, ports: &[[u16; 2]], id: usize) ->
     text
 }
 
-fn start_cluster(dir: &Path, provider: &Provider, ports: &[[u16; 2]]) -> Vec<Logged> {
-    let start = |id: usize| {
+fn start_cluster(dir: &Path, provider: &Provider, ports: &[[u16; 2]]) -> Vec<Broker> {
+    let node = |id: usize| {
         let file = dir.join(format!("{id}.properties"));
         std::fs::write(&file, properties(dir, provider, ports, id)).unwrap();
-        let mut command = weir(&["--config", file.to_str().unwrap(), "--weir.shards=2"]);
-        command.args(["--weir.metrics.listen=127.0.0.1:0", "--weir.tail.shared=none"]);
-        Logged::start(command)
+        small_broker(&["--config", file.to_str().unwrap(), "--weir.shards=2"])
+            .args(["--weir.metrics.listen=127.0.0.1:0", "--weir.tail.shared=none"])
     };
-    std::thread::scope(|scope| {
-        let starting = [0, 1, 2].map(|id| scope.spawn(move || start(id)));
-        starting.map(|node| node.join().unwrap()).into()
-    })
+    let mut cluster = Cluster { nodes: (0..3).map(node).collect(), controllers: Vec::new() };
+    cluster.start();
+    cluster.nodes
 }
 
 #[test]
@@ -63,7 +61,7 @@ fn cluster_survives_oauth_token_expiry_key_rotation_and_a_provider_outage() {
             .concat())
     };
     let create = |topic| admin("alice", &["topic", "create", topic, "--if-not-exists"]).0;
-    until("the controller creates a topic", || create("t"));
+    eventually("the controller creates a topic", || create("t"));
     let (is_done, output) = admin("bob", &["topic", "create", "denied"]);
     assert!(!is_done && output.contains("AUTHORIZATION_FAILED"), "{output}");
     let is_replicated = || {
@@ -73,23 +71,23 @@ fn cluster_survives_oauth_token_expiry_key_rotation_and_a_provider_outage() {
             client.produce("t", -1, &batch(1, 10)).is_some_and(|(error, _)| error == 0)
         })
     };
-    until("all three replicas acknowledge a record", is_replicated);
+    eventually("all three replicas acknowledge a record", is_replicated);
 
     // Each node has three tokens. All of them expire twice, and the new ones have a new key.
     provider.state().keys = vec![Key::new("second")];
     let issued = provider.state().tokens_issued;
-    until("the tokens are renewed", || provider.state().tokens_issued >= issued + 18);
-    until("replication continues", is_replicated);
-    until("the controller still works", || create("u"));
+    eventually("the tokens are renewed", || provider.state().tokens_issued >= issued + 18);
+    eventually("replication continues", is_replicated);
+    eventually("the controller still works", || create("u"));
 
     provider.state().fault = Some((400, ""));
     let expired_at = now_s() + 3.5;
-    until("every token has expired", || now_s() > expired_at);
+    eventually("every token has expired", || now_s() > expired_at);
     provider.state().fault = None;
-    until("the controller works again", || create("v"));
-    until("replication resumes", is_replicated);
+    eventually("the controller works again", || create("v"));
+    eventually("replication resumes", is_replicated);
 
-    let mut stranger = Client::connect(&format!("127.0.0.1:{}", ports[0][1])).with_long_timeout();
+    let mut stranger = Client::connect(&format!("127.0.0.1:{}", ports[0][1]));
     let for_another_service = provider.key().sign(json!({"sub": "node", "aud": "billing"}));
     assert_eq!(authenticate(&mut stranger, &for_another_service), Err(58));
     let file = dir.path().join("0.properties");
@@ -97,7 +95,8 @@ fn cluster_survives_oauth_token_expiry_key_rotation_and_a_provider_outage() {
     let is_fine = |line: &&str| line.starts_with("ok") && line.contains(" oauth.");
     assert_eq!(report.lines().filter(is_fine).count(), 5, "{report}");
     let logs = std::thread::scope(|scope| {
-        let stopping: Vec<_> = nodes.into_iter().map(|node| scope.spawn(|| node.stop())).collect();
+        let stopping: Vec<_> =
+            nodes.into_iter().map(|mut node| scope.spawn(move || node.stop())).collect();
         stopping.into_iter().map(|log| log.join().unwrap()).collect::<Vec<_>>()
     });
     logs.iter().for_each(|log| assert_has_no_secret(log));

@@ -1,7 +1,6 @@
 //! An identity provider on loopback for the OAuth tests, and a client that presents its tokens.
 
-use crate::common::Client;
-use crate::common::logged::WEIR;
+use crate::common::{Client, WEIR};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use base64::Engine as _;
@@ -11,7 +10,6 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, MutexGuard};
-use std::time::Duration;
 use testkit::Command;
 use wire::messages::*;
 
@@ -195,13 +193,4 @@ pub(crate) fn run(args: &[&str]) -> (bool, String) {
 #[track_caller]
 pub(crate) fn assert_has_no_secret(output: &str) {
     assert!(!output.contains("eyJh") && !output.contains(CLIENT_SECRET), "{output}");
-}
-
-#[track_caller]
-pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = runtime::clock::now() + Duration::from_secs(120);
-    while !condition() {
-        assert!(runtime::clock::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
 }

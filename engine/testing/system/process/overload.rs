@@ -1,11 +1,12 @@
 //! Tests with clients that do not read their responses or do not finish their requests. The
 //! broker's memory must stay within the configured limits, and other clients must be served.
 
-use crate::common::{Broker, Client, batch, body, fetch_all};
+use crate::common::{BrokerExt, Client, batch, body, fetch_all, start_broker};
 use model::RecordBatch;
 use std::io::ErrorKind::ConnectionReset;
 use std::io::{Read, Write};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use testkit::{Broker, eventually};
 use wire::ApiKey;
 use wire::fetch::{FetchLimits, FetchPosition, put_request, read_response};
 
@@ -18,7 +19,7 @@ const BATCHES: usize = 20;
 /// Starts a broker with a 4 MB tail cache per shard and 8 MB each for requests and responses, and
 /// fills topic `t`.
 fn start() -> Broker {
-    let broker = Broker::start(&[
+    let broker = start_broker(&[
         "--weir.shards",
         "2",
         "--queued.max.request.bytes",
@@ -64,9 +65,9 @@ fn assert_bounded(what: &str, grown: u64, connection_bytes: usize) {
 
 /// Returns the peak growth of the broker's resident memory while `body` runs.
 fn grown_by(broker: &Broker, body: impl FnOnce()) -> u64 {
-    let usage = || runtime::process::usage(broker.child.id()).unwrap();
+    let usage = || runtime::process::usage(broker.pid()).unwrap();
     // Reset the peak, because reading the journals at startup may have raised it.
-    std::fs::write(format!("/proc/{}/clear_refs", broker.child.id()), "5").unwrap();
+    std::fs::write(format!("/proc/{}/clear_refs", broker.pid()), "5").unwrap();
     let before = usage().resident_bytes;
     body();
     usage().resident_peak_bytes - before
@@ -162,7 +163,7 @@ fn memory_of_unread_responses_from_tail_cache_is_bounded() {
 fn idle_connection_releases_its_buffer_and_stays_usable() {
     const CLIENTS: usize = 100;
     let broker = start();
-    let usage = || runtime::process::usage(broker.child.id()).unwrap();
+    let usage = || runtime::process::usage(broker.pid()).unwrap();
     let mut clients: Vec<Client> = (0..CLIENTS).map(|_| broker.client()).collect();
     // This is less than half of a receive chunk, so the next request is appended to the same chunk.
     let large = batch(100, 5_000);
@@ -189,14 +190,7 @@ fn idle_connection_releases_its_buffer_and_stays_usable() {
     println!("{CLIENTS} silent connections: {} MB", left / MB);
     assert!(left < 25 * MB, "{left} bytes: only some chunks are kept for reuse");
     // Spare chunks that are unused for ten seconds are freed too.
-    let until = Instant::now() + Duration::from_secs(60);
-    let goes = || {
-        std::thread::sleep(Duration::from_millis(500));
-        usage().resident_bytes.saturating_sub(before) < 8 * MB
-    };
-    while !goes() {
-        assert!(Instant::now() < until, "spare chunks are never freed");
-    }
+    eventually("spare chunks are freed", || usage().resident_bytes.saturating_sub(before) < 8 * MB);
     for _ in 0..3 {
         clients.iter_mut().for_each(|client| produce(client, &large, 100));
     }
@@ -223,7 +217,7 @@ fn stalled_large_request_times_out_despite_periodic_idle_checks() {
     let broker = start();
     let mut client = broker.client();
     client.send(&incomplete_large_request());
-    client.stream.set_read_timeout(Some(Duration::from_secs(90))).unwrap();
+
     let ended = client.stream.read(&mut [0]);
     assert!(
         matches!(&ended, Ok(0))
@@ -263,14 +257,14 @@ fn incomplete_large_requests_are_bounded_and_do_not_block_small_ones() {
 
 #[test]
 fn many_small_disk_reads_do_not_retain_surrounding_data() {
-    let mut broker = Broker::start(&[]);
+    let mut broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 1);
     for bytes in [1, 10_000, 10_000, 10_000, 900_000] {
         assert_eq!(client.produce("t", -1, &batch(1, bytes)).unwrap().0, 0);
     }
     broker.kill_and_restart();
-    let mut client = broker.client().with_long_timeout();
+    let mut client = broker.client();
     let limits = FetchLimits {
         max_wait_ms: 0,
         min_bytes: 1,

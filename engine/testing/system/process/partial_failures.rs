@@ -1,8 +1,8 @@
 //! An admin command that fails in part exits with an error and changes nothing.
 
-use crate::common::Broker;
+use crate::common::start_broker;
 use crate::produce_consume::{Running, failure, numbers, rows, text};
-use crate::three_nodes::ThreeNodes;
+use crate::three_nodes::three_nodes;
 use crate::tiered_broker::TieredBroker;
 
 fn committed(at: &str) -> Vec<i64> {
@@ -29,12 +29,12 @@ fn offset_reset_commits_nothing_if_its_timestamp_lookup_fails_in_the_object_stor
 
 #[test]
 fn leaderless_partition_fails_an_offset_reset_and_is_named_by_group_describe() {
-    let mut nodes = ThreeNodes::start(&["--offsets.topic.num.partitions=1"]);
-    let at = &nodes.brokers[0].clone();
+    let mut cluster = three_nodes(&["--offsets.topic.num.partitions=1"]);
+    let at = &cluster.nodes[0].address.clone();
     text(at, "topic create spread -p 3 -r 1", "");
     (0..3).for_each(|index| _ = text(at, &format!("produce spread -p {index}"), "a\nb\n"));
     text(at, "group reset-offsets g --topic spread --to-offset 1 --execute", "");
-    nodes.kill(2);
+    cluster.kill(2);
     text(at, "produce t --timeout 2m", "after the election\n");
     for target in ["--to-earliest", "--to-latest", "--shift-by 1", "--to-datetime 1000"] {
         let reset = format!("group reset-offsets g {target} --execute --timeout 2s");
@@ -43,14 +43,14 @@ fn leaderless_partition_fails_an_offset_reset_and_is_named_by_group_describe() {
     assert!(failure(at, "cluster directories", "").contains("broker 3"));
     let shown = Running::start(at, "group describe g").finish(b"");
     assert!(String::from_utf8_lossy(&shown.stderr).contains("spread-"), "{shown:?}");
-    nodes.restart(2);
+    cluster.nodes[2].restart();
     text(at, "consume spread --from-beginning -n 6 --timeout 2m", "");
     assert_eq!(committed(at), [1, 1, 1]);
 }
 
 #[test]
 fn deleting_topics_or_groups_deletes_nothing_if_one_name_does_not_exist() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let at = &broker.address;
     text(at, "topic create t -p 1", "");
     text(at, "group reset-offsets g --topic t --to-earliest --execute", "");
@@ -63,7 +63,7 @@ fn deleting_topics_or_groups_deletes_nothing_if_one_name_does_not_exist() {
 
 #[test]
 fn lag_includes_records_that_were_deleted_before_the_group_read_them() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let at = &broker.address;
     text(at, "topic create t -p 1", "");
     text(at, "produce t", &numbers(0..100));

@@ -8,7 +8,7 @@
 //! again, and must contain every batch acknowledged before that flush. The tests need root, FUSE,
 //! loop devices and mkfs; without them, the check lists them as skipped.
 
-use crate::common::{Client, batch};
+use crate::common::{BrokerExt, Client, batch, default_broker, require, temporary};
 use fuser::{
     BackgroundSession, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
     Generation, INodeNo, LockOwner, MountOption, OpenFlags, ReplyAttr, ReplyData, ReplyEmpty,
@@ -19,12 +19,12 @@ use runtime::fs::TemporaryDir;
 use runtime::random::Random;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::io::{BufRead, BufReader, Seek, SeekFrom, Write};
+use std::io::{Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
-use testkit::Command;
+use testkit::{Broker, Command, try_eventually, unavailable};
 use wire::messages::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
 };
@@ -185,49 +185,20 @@ impl Mounted {
 impl Drop for Mounted {
     fn drop(&mut self) {
         // The kernel closes the files of a killed broker's io_uring after the process has ended.
-        let is_unmounted = (0..600).any(|_| {
-            let is_done = run("umount", &[self.0.as_os_str()]);
-            std::thread::sleep(Duration::from_millis(if is_done { 0 } else { 100 }));
-            is_done
-        });
+        let unmount = || run("umount", &[self.0.as_os_str()]);
+        let is_unmounted = try_eventually("the unmount succeeds", unmount).is_ok();
         let (at, mkfs) = (self.0.display(), self.1.mkfs);
         assert!(is_unmounted || std::thread::panicking(), "cannot unmount {at} ({mkfs})");
     }
 }
 
-struct Broker(Child, String);
-
-impl Broker {
-    fn start(dir: &Path) -> Self {
-        Self::start_in(dir.join("data").as_os_str())
-    }
-
-    fn start_in(dirs: &OsStr) -> Self {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_weir"))
-            .args(["serve", "--listeners", "127.0.0.1:0", "--weir.shards", "1"])
-            .args(["--weir.journal.bytes", "25165824", "--weir.tail.cache.bytes", "8388608"])
-            // The simulated power loss does not clear shared memory, so disable the shared-memory
-            // tail cache.
-            .args(["--weir.tail.shared", "none"])
-            .args(["--log.segment.bytes", "1048576", "--log.dirs"])
-            .arg(dirs)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let address =
-            line.trim().strip_prefix("listening on ").expect("the broker starts").to_owned();
-        Self(child, address)
-    }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+fn start(dirs: impl AsRef<Path>) -> Broker {
+    default_broker(&["--weir.shards", "1", "--log.segment.bytes", "1048576"])
+        .args(["--weir.journal.bytes", "25165824", "--weir.tail.cache.bytes", "8388608"])
+        // The simulated power loss does not clear shared memory.
+        .args(["--weir.tail.shared", "none"])
+        .log_dirs(dirs)
+        .start()
 }
 
 struct Acked {
@@ -341,36 +312,29 @@ struct Disk {
 }
 
 impl Disk {
-    /// Creates and mounts the file system. If this machine does not allow that, prints the reason
-    /// and returns `None`.
-    fn mount(file_system: &'static FileSystem) -> Option<Self> {
-        let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-power").unwrap();
+    /// Creates and mounts the file system. If this machine does not allow that, the test ends as
+    /// [`unavailable`].
+    fn mount(file_system: &'static FileSystem) -> Self {
+        let dir = temporary();
         let Some((session, device)) = mount_device(dir.path()) else {
-            println!("skipped: FUSE cannot be mounted here");
-            return None;
+            unavailable("FUSE cannot be mounted here");
         };
         let disk = dir.path().join("fuse/disk");
-        let quietly = file_system.mkfs_args.iter().map(OsStr::new);
-        let args: Vec<&OsStr> = quietly.chain([disk.as_os_str()]).collect();
-        if !run(file_system.mkfs, &args) {
-            println!("skipped: {} does not work here", file_system.mkfs);
-            return None;
-        }
-        let Some(mounted) = Mounted::new(file_system, &disk, dir.path().join("mnt")) else {
-            println!("skipped: loop devices cannot be mounted here");
-            return None;
-        };
-        Some(Self { mounted, session, device, dir })
+        require(Command::new(file_system.mkfs).args(file_system.mkfs_args).arg(&disk));
+        let mounted = Mounted::new(file_system, &disk, dir.path().join("mnt"))
+            .unwrap_or_else(|| unavailable("loop devices cannot be mounted here"));
+        Self { mounted, session, device, dir }
     }
 }
 
 #[test]
+#[ignore = "needs root, FUSE and mkfs.ext4: cargo xtask check"]
 fn disk_failure_takes_only_its_log_dir_offline() {
-    let Some(Disk { mounted, session, device, dir }) = Disk::mount(&EXT4) else { return };
+    let Disk { mounted, session, device, dir } = Disk::mount(&EXT4);
     let sound = dir.path().join("sound");
     let dirs = format!("{},{}", mounted.0.join("data").display(), sound.display());
-    let broker = Broker::start_in(OsStr::new(&dirs));
-    let mut client = Client::connect(&broker.1);
+    let broker = start(&dirs);
+    let mut client = broker.client();
     client.create("t", PARTITIONS);
     let bytes = batch(3, 500);
     let produce = |client: &mut Client| -> Vec<i16> {
@@ -400,8 +364,8 @@ fn disk_failure_takes_only_its_log_dir_offline() {
     // After a remount and a restart, all acknowledged batches are present.
     let disk = dir.path().join("fuse/disk");
     let mounted = Mounted::new(&EXT4, &disk, dir.path().join("mnt")).expect("ext4 recovers");
-    let broker = Broker::start_in(OsStr::new(&dirs));
-    let mut client = Client::connect(&broker.1);
+    let broker = start(&dirs);
+    let mut client = broker.client();
     for partition in 0..PARTITIONS {
         let found = fetch_all(&mut client, partition).len();
         let acknowledged = if failed.contains(&(partition as usize)) { 1 } else { 3 };
@@ -416,10 +380,11 @@ fn disk_failure_takes_only_its_log_dir_offline() {
 /// A record produced with acks=1 is fsynced when `flush.ms` or `flush.messages` require it, or
 /// immediately with `weir.durability=disk`. Without these configs, it is not fsynced.
 #[test]
+#[ignore = "needs root, FUSE and mkfs.ext4: cargo xtask check"]
 fn flush_settings_sync_written_records() {
-    let Some(Disk { mounted, session, device, .. }) = Disk::mount(&EXT4) else { return };
-    let broker = Broker::start(&mounted.0);
-    let mut client = Client::connect(&broker.1);
+    let Disk { mounted, session, device, .. } = Disk::mount(&EXT4);
+    let broker = start(mounted.0.join("data"));
+    let mut client = broker.client();
     let bytes = batch(3, 500);
     let mut create = |name: &str, value: &str| {
         let config = CreatableTopicConfig { name: name.to_owned(), value: Some(value.to_owned()) };
@@ -461,16 +426,19 @@ fn flush_settings_sync_written_records() {
 }
 
 #[test]
+#[ignore = "needs root, FUSE and mkfs.ext4: cargo xtask check"]
 fn acknowledged_data_survives_a_power_cut_on_ext4() {
     survives_power_cuts(&EXT4, 12);
 }
 
 #[test]
+#[ignore = "needs root, FUSE and mkfs.xfs: cargo xtask check"]
 fn acknowledged_data_survives_a_power_cut_on_xfs() {
     survives_power_cuts(&XFS, 4);
 }
 
 #[test]
+#[ignore = "needs root, FUSE and mkfs.btrfs: cargo xtask check"]
 fn acknowledged_data_survives_a_power_cut_on_btrfs() {
     survives_power_cuts(&BTRFS, 4);
 }
@@ -482,10 +450,10 @@ fn survives_power_cuts(file_system: &'static FileSystem, images: u64) {
     let number = |name: &str| std::env::var(name).ok().and_then(|n| n.parse().ok());
     let (images, seed) =
         (number("WEIR_IMAGES").unwrap_or(images), number("WEIR_SEED").unwrap_or(1));
-    let Some(Disk { mounted, session, device, dir }) = Disk::mount(file_system) else { return };
-    let broker = Broker::start(&mounted.0);
+    let Disk { mounted, session, device, dir } = Disk::mount(file_system);
+    let broker = start(mounted.0.join("data"));
     let before = device.lock().unwrap().flushes.len();
-    let acked = load(&broker.1, &device, seed);
+    let acked = load(&broker.address, &device, seed);
     drop(broker);
     drop(mounted);
     let device = std::mem::take(&mut *device.lock().unwrap());
@@ -497,8 +465,8 @@ fn survives_power_cuts(file_system: &'static FileSystem, images: u64) {
         write_image(&device, flush, &mut random, &image);
         let mounted = Mounted::new(file_system, &image, dir.path().join("crash"));
         let mounted = mounted.expect("the file system recovers");
-        let broker = Broker::start(&mounted.0);
-        let mut client = Client::connect(&broker.1);
+        let broker = start(mounted.0.join("data"));
+        let mut client = broker.client();
         let found: Vec<_> = (0..PARTITIONS).map(|p| fetch_all(&mut client, p)).collect();
         for acked in acked.iter().filter(|acked| acked.flushes <= flush + 1) {
             assert_eq!(

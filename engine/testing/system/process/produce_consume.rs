@@ -1,12 +1,11 @@
 //! `weir produce`, `weir consume` and `weir group lag` against a real broker.
 
-use crate::common::{Broker, body};
+use crate::common::{BrokerExt, WEIR, body, start_broker};
 use model::{BatchBuilder, Compression, Producer, ProducerId, TopicRef};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, Output, Stdio};
-use std::time::{Duration, Instant};
-use testkit::Command;
+use std::process::{Output, Stdio};
+use testkit::{Command, Process, eventually};
 use wire::messages::{
     EndTxnRequest, EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse,
 };
@@ -15,34 +14,21 @@ use wire::{ApiKey, produce};
 const NO_REBALANCE_DELAY: [&str; 2] = ["--group.initial.rebalance.delay.ms", "0"];
 
 /// A running command with pipes for all three streams. Dropping it kills it.
-pub(crate) struct Running(pub(crate) Option<Child>);
+pub(crate) struct Running(pub(crate) Process);
 
 impl Running {
     pub(crate) fn start(address: &str, arguments: &str) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
+        let mut command = Command::new(WEIR);
         command.args(arguments.split_whitespace()).args(["-b", address]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        Self(Some(command.spawn().unwrap()))
-    }
-
-    pub(crate) fn child(&mut self) -> &mut Child {
-        self.0.as_mut().unwrap()
+        Self(Process::spawn(&mut command).unwrap())
     }
 
     /// Writes the rest of the input and waits for the exit.
     pub(crate) fn finish(mut self, input: &[u8]) -> Output {
         // A command that fails early does not read its input.
-        let _ = self.child().stdin.take().unwrap().write_all(input);
-        self.0.take().unwrap().wait_with_output().unwrap()
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        if let Some(child) = &mut self.0 {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        let _ = self.0.stdin.take().unwrap().write_all(input);
+        self.0.output().unwrap()
     }
 }
 
@@ -73,17 +59,9 @@ pub(crate) fn numbers(range: std::ops::Range<u32>) -> String {
     range.map(|number| format!("{number}\n")).collect()
 }
 
-pub(crate) fn until(what: &str, mut is_true: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while !is_true() {
-        assert!(Instant::now() < deadline, "{what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 #[test]
 fn every_codec_and_acks_setting_keeps_lines_in_order() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let at = &broker.address;
     text(at, "topic create t -p 1", "");
     let settings = ["-z gzip", "-z snappy --acks 1", "-z lz4 --acks -1", "-z zstd", "--acks 0"];
@@ -98,14 +76,14 @@ fn every_codec_and_acks_setting_keeps_lines_in_order() {
     assert!(failure(at, "consume missing", "").contains("does not exist"));
 
     let mut head = Running::start(at, "consume t --follow");
-    drop(head.child().stdout.take());
+    drop(head.0.stdout.take());
     let output = head.finish(b"");
     assert_eq!((output.status.code(), &output.stderr[..]), (Some(0), &b""[..]));
 }
 
 #[test]
 fn consume_and_produce_in_json_copy_a_topic_exactly_and_piped_output_is_unescaped() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let at = &broker.address;
     for topic in ["a", "b"] {
         text(at, &format!("topic create {topic} -p 3 -c max.message.bytes=2MiB"), "");
@@ -136,7 +114,7 @@ fn consume_and_produce_in_json_copy_a_topic_exactly_and_piped_output_is_unescape
 
 #[test]
 fn produce_command_reports_rejected_input_lines_and_writes_the_others() {
-    let broker = Broker::start(&["--auto.create.topics.enable", "false"]);
+    let broker = start_broker(&["--auto.create.topics.enable", "false"]);
     let at = &broker.address;
     text(at, "topic create t -p 1 -c max.message.bytes=1KiB", "");
     let input = format!("k:1\nk:{}\nno separator\nk:4\n", "x".repeat(2000));
@@ -155,14 +133,13 @@ fn produce_command_reports_rejected_input_lines_and_writes_the_others() {
 
 #[test]
 fn produce_command_sends_each_line_at_once_and_reports_unacknowledged_lines() {
-    let mut broker = Broker::start(&[]);
+    let mut broker = start_broker(&[]);
     let mut producer = Running::start(&broker.address, "produce created --timeout 3s");
-    producer.child().stdin.as_mut().unwrap().write_all(b"first\nsec").unwrap();
-    until("the first line arrives while the input is open", || {
+    producer.0.stdin.as_mut().unwrap().write_all(b"first\nsec").unwrap();
+    eventually("the first line arrives while the input is open", || {
         Running::start(&broker.address, "consume created").finish(b"").stdout == b"first\n"
     });
-    broker.child.kill().unwrap();
-    broker.child.wait().unwrap();
+    broker.kill();
     let output = producer.finish(b"ond\nthird\n");
     let message = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1));
@@ -174,7 +151,7 @@ fn produce_command_sends_each_line_at_once_and_reports_unacknowledged_lines() {
 
 #[test]
 fn consume_with_a_group_resumes_after_the_last_printed_record_and_skips_deleted_ones() {
-    let broker = Broker::start(&NO_REBALANCE_DELAY);
+    let broker = start_broker(&NO_REBALANCE_DELAY);
     let at = &broker.address;
     text(at, "produce t", &numbers(0..100));
     assert_eq!(text(at, "consume t -g g -n 10", ""), numbers(0..10));
@@ -189,11 +166,11 @@ fn consume_with_a_group_resumes_after_the_last_printed_record_and_skips_deleted_
 
 #[test]
 fn two_consume_commands_in_a_group_split_the_partitions_and_commit_on_sigterm() {
-    let broker = Broker::start(&NO_REBALANCE_DELAY);
+    let broker = start_broker(&NO_REBALANCE_DELAY);
     let at = &broker.address;
     text(at, "topic create t -p 2", "");
     let members = [(); 2].map(|()| Running::start(at, "consume t -g g --follow"));
-    until("each member has one partition", || {
+    eventually("each member has one partition", || {
         let output = Running::start(at, "group members g --format json").finish(b"");
         let rows: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap_or_default();
         let has_one = |row: &Value| row["assignment"].as_array().is_some_and(|all| all.len() == 1);
@@ -204,13 +181,13 @@ fn two_consume_commands_in_a_group_split_the_partitions_and_commit_on_sigterm() 
     let mut members = members;
     let mut lines = members.each_mut().map(|member| {
         let mut line = String::new();
-        BufReader::new(member.child().stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        BufReader::new(member.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
         line
     });
     lines.sort();
     assert_eq!(lines, ["one\n", "zero\n"]);
-    for mut member in members {
-        runtime::process::terminate(member.child().id());
+    for member in members {
+        runtime::process::terminate(member.0.id());
         let output = member.finish(b"");
         assert!(output.status.success() && output.stdout.is_empty(), "{output:?}");
     }
@@ -220,7 +197,7 @@ fn two_consume_commands_in_a_group_split_the_partitions_and_commit_on_sigterm() 
 
 #[test]
 fn read_committed_skips_aborted_records_and_stops_at_an_open_transaction() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let at = &broker.address;
     text(at, "topic create t -p 1", "");
     let mut client = broker.client();
@@ -230,10 +207,9 @@ fn read_committed_skips_aborted_records_and_stops_at_an_open_transaction() {
             transaction_timeout_ms: 600_000,
             ..Default::default()
         };
-        let mut found = InitProducerIdResponse::default();
-        until("the coordinator assigns a producer id", || {
-            found = client.call(&init, 5);
-            found.error_code == 0
+        let found = eventually("the coordinator assigns a producer id", || {
+            Some(client.call::<_, InitProducerIdResponse>(&init, 5))
+                .filter(|one| one.error_code == 0)
         });
         let (producer_id, producer_epoch) = (found.producer_id, found.producer_epoch);
         let mut builder = BatchBuilder::default();

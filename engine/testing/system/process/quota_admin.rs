@@ -1,10 +1,9 @@
 //! Tests AlterClientQuotas and the `controller_mutation_rate` quota, on a standalone broker and
 //! through a KRaft controller.
 
-use crate::common::logged::{Logged, serve, temporary};
-use crate::common::{Broker, Client, free_port};
+use crate::common::{BrokerExt, Client, serve, start_broker, temporary};
 use model::ErrorCode;
-use std::time::{Duration, Instant};
+use testkit::{Broker, eventually, free_address, free_port};
 use wire::messages::*;
 
 const STANDALONE: &[&str] = &["--weir.shards=2"];
@@ -40,7 +39,7 @@ fn set(client: &mut Client, entity: (&str, &str), key: &str, value: Option<f64>)
 /// Every quota, as `name key=value`.
 fn described(broker: &Broker) -> Vec<String> {
     let response: DescribeClientQuotasResponse =
-        connect(broker).call(&DescribeClientQuotasRequest::default(), 1);
+        broker.client().call(&DescribeClientQuotasRequest::default(), 1);
     let mut lines = Vec::new();
     for QuotaEntry { entity, values } in response.entries.unwrap() {
         let name = entity[0].entity_name.as_ref().unwrap();
@@ -51,12 +50,6 @@ fn described(broker: &Broker) -> Vec<String> {
     }
     lines.sort();
     lines
-}
-
-/// Opens a new connection to the broker. Most requests in these tests use a new one, because the
-/// broker stops reading from a throttled connection.
-fn connect(broker: &Broker) -> Client {
-    broker.client().with_long_timeout()
 }
 
 /// Sends CreateTopics. Returns the error, and the throttle time in units of `REFILL_MS`, which is
@@ -76,15 +69,15 @@ fn debt(throttle_time_ms: i32) -> i32 {
 fn auto_create(broker: &Broker, name: &str) -> ErrorCode {
     let topics = Some(vec![MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]);
     let response: MetadataResponse =
-        connect(broker).call(&MetadataRequest { topics, ..Default::default() }, 12);
+        broker.client().call(&MetadataRequest { topics, ..Default::default() }, 12);
     ErrorCode::from_code(response.topics[0].error_code)
 }
 
 #[test]
 fn quotas_are_validated_and_survive_a_kill() {
     for args in [STANDALONE, CLUSTER] {
-        let mut broker = Broker::start(args);
-        let client = &mut connect(&broker);
+        let mut broker = start_broker(args);
+        let client = &mut broker.client();
         let versions: ApiVersionsResponse = client.call(&ApiVersionsRequest::default(), 3);
         let key = AlterClientQuotasRequest::KEY as i16;
         assert!(versions.api_keys.iter().any(|api| (api.api_key, api.max_version) == (key, 1)));
@@ -106,18 +99,18 @@ fn quotas_are_validated_and_survive_a_kill() {
 
 #[test]
 fn quotas_survive_converting_a_standalone_broker_to_a_kraft_cluster() {
-    let mut broker = Broker::start(STANDALONE);
-    set(&mut connect(&broker), ("client-id", "app"), PRODUCE, Some(1000.0));
+    let mut broker = start_broker(STANDALONE);
+    set(&mut broker.client(), ("client-id", "app"), PRODUCE, Some(1000.0));
     broker.kill_and_restart_with(CLUSTER);
     assert_eq!(described(&broker), ["app producer_byte_rate=1000"]);
-    set(&mut connect(&broker), ("client-id", "app"), PRODUCE, None);
+    set(&mut broker.client(), ("client-id", "app"), PRODUCE, None);
     assert!(described(&broker).is_empty());
 }
 
 #[test]
 fn altering_quotas_needs_alter_configs_and_topic_creation_is_charged_to_its_user() {
     for args in [STANDALONE, CLUSTER] {
-        let (plain, sasl) = (free_port(), format!("127.0.0.1:{}", free_port()));
+        let (plain, sasl) = (free_port(), free_address());
         let is_cluster = args == CLUSTER || crate::common::is_single_node_cluster();
         let controller = if is_cluster { ",CONTROLLER://127.0.0.1:0" } else { "" };
         let listeners = format!("PLAINTEXT://127.0.0.1:{plain},SASL://{sasl}{controller}");
@@ -130,10 +123,10 @@ fn altering_quotas_needs_alter_configs_and_topic_creation_is_charged_to_its_user
             "--authorizer.class.name=StandardAuthorizer",
             "--super.users=User:ANONYMOUS",
         ];
-        let _broker = Broker::start(&[args, WINDOWS, &security].concat());
-        let admin = || Client::connect(&format!("127.0.0.1:{plain}")).with_long_timeout();
+        let _broker = start_broker(&[args, WINDOWS, &security].concat());
+        let admin = || Client::connect(&format!("127.0.0.1:{plain}"));
         let alice = || {
-            let mut client = Client::connect(&sasl).with_long_timeout();
+            let mut client = Client::connect(&sasl);
             assert_eq!(client.authenticate("alice", "secret"), ErrorCode::None);
             client
         };
@@ -166,43 +159,39 @@ fn altering_quotas_needs_alter_configs_and_topic_creation_is_charged_to_its_user
 fn topic_changes_above_the_controller_mutation_quota_are_rejected_or_delayed() {
     for args in [STANDALONE, CLUSTER] {
         let broker =
-            &Broker::start(&[args, WINDOWS, &["--offsets.topic.num.partitions=2"]].concat());
-        set(&mut connect(broker), ("client-id", "test"), MUTATIONS, Some(RATE));
+            &start_broker(&[args, WINDOWS, &["--offsets.topic.num.partitions=2"]].concat());
+        set(&mut broker.client(), ("client-id", "test"), MUTATIONS, Some(RATE));
         assert_ne!(auto_create(broker, "automatic"), ErrorCode::UnknownTopicOrPartition);
-        assert_eq!(create(connect(broker), "a", 6, 7), (ErrorCode::None, 0));
-        assert_eq!(create(connect(broker), "b", 1, 6), (THROTTLED, 2), "{args:?}");
-        assert_eq!(create(connect(broker), "b", 1, 5), (ErrorCode::None, 3));
+        assert_eq!(create(broker.client(), "a", 6, 7), (ErrorCode::None, 0));
+        assert_eq!(create(broker.client(), "b", 1, 6), (THROTTLED, 2), "{args:?}");
+        assert_eq!(create(broker.client(), "b", 1, 5), (ErrorCode::None, 3));
         assert_eq!(auto_create(broker, "c"), ErrorCode::UnknownTopicOrPartition);
         let deletion = DeleteTopicsRequest { topic_names: vec!["a".into()], ..Default::default() };
         for (version, expected) in [(5, (THROTTLED.code(), 3)), (4, (0, 9))] {
-            let response: DeleteTopicsResponse = connect(broker).call(&deletion, version);
+            let response: DeleteTopicsResponse = broker.client().call(&deletion, version);
             let error_code = response.responses[0].error_code;
             assert_eq!((error_code, debt(response.throttle_time_ms)), expected);
         }
         let lookup = FindCoordinatorRequest { key: "group".into(), ..Default::default() };
-        let limit = Instant::now() + Duration::from_secs(60);
-        while connect(broker).call::<_, FindCoordinatorResponse>(&lookup, 3).error_code != 0 {
-            assert!(Instant::now() < limit, "the broker did not create its offsets topic");
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        set(&mut connect(broker), ("client-id", "test"), MUTATIONS, None);
-        assert_eq!(create(connect(broker), "c", 1, 7), (ErrorCode::None, 0));
+        eventually("the offsets topic exists", || {
+            broker.client().call::<_, FindCoordinatorResponse>(&lookup, 3).error_code == 0
+        });
+        set(&mut broker.client(), ("client-id", "test"), MUTATIONS, None);
+        assert_eq!(create(broker.client(), "c", 1, 7), (ErrorCode::None, 0));
     }
 }
 
 #[test]
 fn shadow_has_its_own_quotas_and_keeps_quota_usage_when_controller_state_is_rebuilt() {
-    let source = Broker::start(STANDALONE);
-    set(&mut connect(&source), ("user", "alice"), PRODUCE, Some(1000.0));
-    connect(&source).create("t", 1);
+    let source = start_broker(STANDALONE);
+    set(&mut source.client(), ("user", "alice"), PRODUCE, Some(1000.0));
+    source.client().create("t", 1);
     let (dir, of) = (temporary(), format!("--weir.shadow.of={}", source.address));
-    let shadow = Logged::start(serve(&[], dir.path(), &[WINDOWS, STANDALONE, &[&of]].concat()));
+    let mut shadow = serve(dir.path(), &[WINDOWS, STANDALONE, &[&of]].concat()).start();
     let all_topics = MetadataRequest { topics: None, ..Default::default() };
-    let limit = Instant::now() + Duration::from_secs(60);
-    while shadow.client().call::<_, MetadataResponse>(&all_topics, 12).topics.is_empty() {
-        assert!(Instant::now() < limit, "the shadow did not copy the topic");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    eventually("the shadow has the topic", || {
+        !shadow.client().call::<_, MetadataResponse>(&all_topics, 12).topics.is_empty()
+    });
     set(&mut shadow.client(), ("client-id", "test"), MUTATIONS, Some(RATE));
     // The shadow rejects a topic that its controller accepted, and drops the controller's cache.
     assert_eq!(create(shadow.client(), "a", 7, 7), (ErrorCode::PolicyViolation, 0));

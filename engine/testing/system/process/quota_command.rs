@@ -1,6 +1,6 @@
 //! `weir quota`, and the other client commands while a broker throttles them.
 
-use crate::common::{Broker, Client, free_port};
+use crate::common::{BrokerExt, Client, WEIR, start_broker};
 use model::ErrorCode;
 use serde_json::{Value, json};
 use std::io::Write;
@@ -8,7 +8,7 @@ use std::net::TcpListener;
 use std::process::Stdio;
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
-use testkit::Command;
+use testkit::{Broker, Command, free_port};
 use wire::ApiKey;
 use wire::header::{RequestHeader, begin_response, finish_frame};
 use wire::messages::{
@@ -25,7 +25,7 @@ const HOUR_MS: i32 = 3_600_000;
 
 /// Runs `weir`, checks its exit code, and returns standard output and standard error.
 fn weir_with_input(address: &str, arguments: &str, input: &str, code: i32) -> (String, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
+    let mut command = Command::new(WEIR);
     command.args(arguments.split(' ')).args(["-b", address]);
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
@@ -48,7 +48,7 @@ fn rows(broker: &Broker, arguments: &str) -> Vec<Value> {
 
 #[test]
 fn quotas_are_set_listed_and_deleted() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let quota = |arguments: &str, code| weir(&broker.address, &format!("quota {arguments}"), code);
     quota("set --user alice producer_byte_rate=10MiB request_percentage=12.5", 0);
     quota("alter --user alice --default-client-id consumer_byte_rate=2000", 0);
@@ -85,7 +85,7 @@ fn quotas_are_set_listed_and_deleted() {
 
 #[test]
 fn the_effective_quota_follows_the_precedence_of_kafka() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let quota = |arguments: String| weir(&broker.address, &format!("quota {arguments}"), 0);
     let (user, client) = ("all client ids of this user", "this client id, of all users");
     let both = "this user with this client id";
@@ -196,13 +196,12 @@ fn proxied(throttler: Throttler) -> Proxied {
     let address = listener.local_addr().unwrap().to_string();
     let own = format!("PLAINTEXT://127.0.0.1:{}", free_port());
     let advertised = format!("PLAINTEXT://{address}");
-    let broker = Broker::start(&["--listeners", &own, "--advertised.listeners", &advertised]);
+    let broker = start_broker(&["--listeners", &own, "--advertised.listeners", &advertised]);
     let upstream = own.replace("PLAINTEXT://", "");
     let (report_early, early) = mpsc::channel();
     let seen = std::sync::Arc::new(Mutex::new(Vec::new()));
     let serve = move |mut client: Client| {
-        let (mut broker, mut muted_until) =
-            (Client::connect(&upstream).with_long_timeout(), Instant::now());
+        let (mut broker, mut muted_until) = (Client::connect(&upstream), Instant::now());
         while let Some(payload) = client.receive() {
             let (key, header, body) = RequestHeader::read(&payload).unwrap();
             if Instant::now() < muted_until {
@@ -317,7 +316,7 @@ fn produce_and_consume_wait_for_the_throttle_time_and_lose_nothing() {
         }
         _ => None,
     });
-    proxy.broker.client().with_long_timeout().create("a", 1);
+    proxy.broker.client().create("a", 1);
     let input: String =
         (0..25).map(|line| format!("{}\n", format!("{line:04}").repeat(25_000))).collect();
     let (_, errors) = weir_with_input(&proxy.address, "produce a", &input, 0);

@@ -1,12 +1,12 @@
 //! Tests that the broker enforces client quotas. The quota windows are an hour long, so the results
 //! do not depend on elapsed time.
 
-use crate::common::logged::{Logged, serve, temporary};
 use crate::common::sharer::{ShareConsumer, set_group_config};
-use crate::common::{Broker, Client, batch, body, fetch_all, free_port};
+use crate::common::{BrokerExt, Client, batch, body, fetch_all, serve, start_broker, temporary};
 use model::{ErrorCode, RecordBatch, TopicRef};
 use std::net::Shutdown;
 use std::time::Duration;
+use testkit::{eventually, free_address};
 use wire::fetch::{self, FetchLimits, FetchPartition, FetchPosition, Replica};
 use wire::messages::*;
 use wire::{ApiKey, produce, throttle};
@@ -46,10 +46,7 @@ fn is_throttled(client: &mut Client, id: &str, partition: i32) -> bool {
 }
 
 fn is_muted(client: &Client) -> bool {
-    client.stream.set_read_timeout(Some(Duration::from_millis(600))).unwrap();
-    let is_waiting = client.stream.peek(&mut [0]).is_err();
-    client.stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    is_waiting
+    client.is_silent_for(Duration::from_millis(600))
 }
 
 fn metric(page: &str, series: &str) -> f64 {
@@ -61,7 +58,7 @@ fn metric(page: &str, series: &str) -> f64 {
 fn connections_on_all_shards_share_a_produce_quota() {
     let dir = temporary();
     let options = [&SLOW_WINDOWS[..], &["--weir.shards.active.min", "2"]].concat();
-    let broker = Logged::start(serve(&[], dir.path(), &options));
+    let mut broker = serve(dir.path(), &options).start();
     let mut admin = broker.client();
     admin.create("t", 4);
     // This connection exists before the quota does.
@@ -93,19 +90,18 @@ fn connections_on_all_shards_share_a_produce_quota() {
 
 #[test]
 fn a_pipeline_of_produce_requests_cannot_exceed_the_quota_and_loses_no_batch() {
-    let mut broker = Broker::start(&SLOW_WINDOWS);
-    broker.client().with_long_timeout().create("t", 1);
-    set(&mut broker.client().with_long_timeout(), ("user", None), "producer_byte_rate", Some(1.0));
+    let mut broker = start_broker(&SLOW_WINDOWS);
+    broker.client().create("t", 1);
+    set(&mut broker.client(), ("user", None), "producer_byte_rate", Some(1.0));
     broker.kill_and_restart();
-    let (mut admin, mut producer) = (broker.client().with_long_timeout(), broker.client());
+    let (mut admin, mut producer) = (broker.client(), broker.client());
     (0..6).for_each(|_| send(&mut producer, "test", 0, 0));
     producer.stream.shutdown(Shutdown::Write).unwrap();
     let until_stored = |admin: &mut Client, batches| {
-        let mut counts = (0..600).map(|_| {
-            std::thread::sleep(Duration::from_millis(100));
-            fetch_all(admin, 0, 0).0.len()
+        let count = eventually("the batches are stored", || {
+            Some(fetch_all(admin, 0, 0).0.len()).filter(|count| *count >= batches)
         });
-        assert_eq!(counts.find(|count| *count >= batches), Some(batches));
+        assert_eq!(count, batches);
     };
     until_stored(&mut admin, 4);
     assert!(is_muted(&producer));
@@ -167,13 +163,12 @@ impl Consumer {
 
 #[test]
 fn a_fetch_over_the_quota_is_empty_and_its_session_continues() {
-    let broker = Broker::start(&SLOW_WINDOWS);
-    let mut admin = broker.client().with_long_timeout();
+    let broker = start_broker(&SLOW_WINDOWS);
+    let mut admin = broker.client();
     admin.create("t", 1);
     (0..8).for_each(|_| assert!(!is_throttled(&mut admin, "test", 0)));
     set(&mut admin, ("client-id", Some("test")), "consumer_byte_rate", Some(1.0));
-    let new =
-        || Consumer { client: broker.client().with_long_timeout(), session: (0, 0), offset: 0 };
+    let new = || Consumer { client: broker.client(), session: (0, 0), offset: 0 };
     let mut consumer = new();
     assert_eq!(consumer.fetch(1 << 20), (0, 1));
     assert_eq!(consumer.offset, 3, "a response is limited to what the quota can admit");
@@ -193,15 +188,14 @@ fn a_fetch_over_the_quota_is_empty_and_its_session_continues() {
 
 #[test]
 fn batch_larger_than_the_quota_burst_still_reaches_consumers_and_share_groups() {
-    let broker = Broker::start(&SLOW_WINDOWS);
-    let mut admin = broker.client().with_long_timeout();
+    let broker = start_broker(&SLOW_WINDOWS);
+    let mut admin = broker.client();
     admin.create("t", 1);
     assert_eq!(set_group_config(&mut admin, "g", "share.auto.offset.reset", "earliest"), 0);
     assert_eq!(admin.produce("t", -1, &batch(1, 50_000)), Some((0, 0)));
-    let mut member = ShareConsumer::join(broker.client().with_long_timeout(), "g", "m", "t");
+    let mut member = ShareConsumer::join(broker.client(), "g", "m", "t");
     set(&mut admin, ("user", None), "consumer_byte_rate", Some(1.0));
-    let mut consumer =
-        Consumer { client: broker.client().with_long_timeout(), session: (0, 0), offset: 0 };
+    let mut consumer = Consumer { client: broker.client(), session: (0, 0), offset: 0 };
     assert!(matches!(consumer.fetch(1 << 20), (1.., 1)) && consumer.offset == 1);
     let response = member.share_fetch(Vec::new());
     assert!(response.throttle_time_ms > 0, "{}", response.error_code);
@@ -210,12 +204,12 @@ fn batch_larger_than_the_quota_burst_still_reaches_consumers_and_share_groups() 
 
 #[test]
 fn request_percentage_quota_throttles_any_api_for_at_most_one_quota_window() {
-    let broker = Broker::start(&["--weir.shards", "2", "--quota.window.size.seconds", "2"]);
-    let mut admin = broker.client().with_long_timeout();
+    let broker = start_broker(&["--weir.shards", "2", "--quota.window.size.seconds", "2"]);
+    let mut admin = broker.client();
     admin.create("t", 1);
     set(&mut admin, ("user", None), "request_percentage", Some(1e-9));
     let ask = |key, version, encode: &dyn Fn(&mut Vec<u8>)| {
-        let mut client = broker.client().with_long_timeout();
+        let mut client = broker.client();
         let frame = client.frame(key, version, encode);
         client.send(&frame);
         throttle::time_ms(&client.receive().unwrap(), key, version)
@@ -224,7 +218,7 @@ fn request_percentage_quota_throttles_any_api_for_at_most_one_quota_window() {
     assert_eq!(ask(ApiKey::Metadata, 1, &|out| MetadataRequest::default().encode(out, 1)), 0);
     let versions = ApiVersionsRequest::default();
     assert_eq!(ask(ApiKey::ApiVersions, 2, &|out| versions.encode(out, 2)), 2000);
-    let mut producer = broker.client().with_long_timeout();
+    let mut producer = broker.client();
     let started = std::time::Instant::now();
     for _ in 0..2 {
         send(&mut producer, "test", 0, 1);
@@ -235,10 +229,10 @@ fn request_percentage_quota_throttles_any_api_for_at_most_one_quota_window() {
 
 #[test]
 fn connections_from_an_ip_above_its_connection_creation_rate_quota_are_closed() {
-    let broker = Broker::start(&["--quota.window.num", "3", "--quota.window.size.seconds", "3"]);
-    let mut admin = broker.client().with_long_timeout();
+    let broker = start_broker(&["--quota.window.num", "3", "--quota.window.size.seconds", "3"]);
+    let mut admin = broker.client();
     let is_served = || {
-        let mut client = broker.client().with_long_timeout();
+        let mut client = broker.client();
         let request = ApiVersionsRequest::default();
         let frame = client.frame(ApiKey::ApiVersions, 0, |out| request.encode(out, 0));
         let _ = std::io::Write::write_all(&mut client.stream, &frame);
@@ -253,28 +247,26 @@ fn connections_from_an_ip_above_its_connection_creation_rate_quota_are_closed() 
 
 #[test]
 fn a_cluster_enforces_quotas_on_clients_but_not_on_followers() {
-    let controller = format!("127.0.0.1:{}", free_port());
+    let controller = free_address();
     let servers = format!("--controller.quorum.bootstrap.servers={controller}");
     let start = |options: &[&str]| {
         let common = [&servers, "--default.replication.factor=2", "--min.insync.replicas=2"];
-        Broker::start(&[options, &common, &SLOW_WINDOWS].concat())
+        start_broker(&[options, &common, &SLOW_WINDOWS].concat())
     };
     let listeners = format!("127.0.0.1:0,CONTROLLER://{controller}");
     let first = start(&["--process.roles=broker,controller", "--listeners", &listeners]);
     let second = start(&["--process.roles=broker", "--node.id=2", "--listeners", "127.0.0.1:0"]);
-    let mut admin = first.client().with_long_timeout();
+    let mut admin = first.client();
     set(&mut admin, ("user", None), "consumer_byte_rate", Some(1.0));
     set(&mut admin, ("user", None), "producer_byte_rate", Some(3.0));
     let assignments =
         vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![2, 1] }];
     let topic = CreatableTopic { name: "t".to_owned(), assignments, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    let mut producer = second.client().with_long_timeout();
-    let is_created = |_| {
-        std::thread::sleep(Duration::from_millis(100));
+    let mut producer = second.client();
+    eventually("the topic is created", || {
         producer.call::<_, CreateTopicsResponse>(&request, 7).topics[0].error_code == 0
-    };
-    assert!((0..600).any(is_created));
+    });
     // With acks=all, each response proves that the follower has fetched the batch.
     let mut is_throttled = || {
         let records = batch(1, 10_000);
@@ -290,14 +282,12 @@ fn a_cluster_enforces_quotas_on_clients_but_not_on_followers() {
 
 #[test]
 fn the_members_of_a_share_group_acquire_only_what_their_common_quota_has_left() {
-    let broker = Broker::start(&SLOW_WINDOWS);
-    let mut admin = broker.client().with_long_timeout();
+    let broker = start_broker(&SLOW_WINDOWS);
+    let mut admin = broker.client();
     admin.create("t", 1);
     assert_eq!(set_group_config(&mut admin, "g", "share.auto.offset.reset", "earliest"), 0);
     assert!((0..40).all(|_| admin.produce("t", -1, &batch(1, 10_000)).unwrap().0 == 0));
-    let join = |id: usize| {
-        ShareConsumer::join(broker.client().with_long_timeout(), "g", &format!("m{id}"), "t")
-    };
+    let join = |id: usize| ShareConsumer::join(broker.client(), "g", &format!("m{id}"), "t");
     let mut members: Vec<_> = (0..8).map(join).collect();
     set(&mut admin, ("user", None), "consumer_byte_rate", Some(1.0));
     let responses = members.iter_mut().map(|member| member.share_fetch(Vec::new()));
@@ -311,11 +301,11 @@ fn the_members_of_a_share_group_acquire_only_what_their_common_quota_has_left() 
 fn idle_throttled_connection_is_closed_and_similar_client_ids_get_distinct_metrics() {
     let dir = temporary();
     let flags = [&SLOW_WINDOWS[..], &["--connections.max.idle.ms=1500"]].concat();
-    let broker = Logged::start(serve(&[], dir.path(), &flags));
+    let broker = serve(dir.path(), &flags).start();
     broker.client().create("t", 1);
     set(&mut broker.client(), ("client-id", None), "producer_byte_rate", Some(1.0));
     for (id, requests) in [("\x1b", 2), ("\\u{1b}", 2), ("silent", 1)] {
-        let mut client = broker.client().with_long_timeout();
+        let mut client = broker.client();
         let frame = client.produce_frame("t", 0, &[(0, &batch(1, 50_000))]);
         let payload =
             [&frame[4..12], &(id.len() as i16).to_be_bytes(), id.as_bytes(), &frame[18..]].concat();

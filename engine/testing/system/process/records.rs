@@ -2,7 +2,7 @@
 //! produce, or store it without harm. Also tests `weir repair` and recovery from the shared-memory
 //! tail cache.
 
-use crate::common::{Broker, Client, fetch_all};
+use crate::common::{BrokerExt, Client, WEIR, fetch_all, start_broker};
 use model::varint::put_signed;
 use model::{Compression, ErrorCode, crc32c};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -94,7 +94,7 @@ fn by_time(client: &mut Client, topic: &str, timestamp: i64) -> (i16, i64, i64) 
 
 #[test]
 fn malformed_records_are_rejected() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     create(&mut client, "plain", &[]);
     create(&mut client, "all", &[("weir.record.validation", "all")]);
@@ -153,7 +153,7 @@ fn malformed_records_are_rejected() {
 
 #[test]
 fn batch_timestamps_are_derived_from_records() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     create(&mut client, "t", &[("message.timestamp.before.max.ms", "3600000")]);
     let now = now();
@@ -178,7 +178,7 @@ fn batch_timestamps_are_derived_from_records() {
 
 #[test]
 fn size_limits_are_checked_again_after_recompression() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     let limits = [("compression.type", "uncompressed"), ("max.message.bytes", "100000")];
     create(&mut client, "t", &limits);
@@ -201,7 +201,7 @@ fn size_limits_are_checked_again_after_recompression() {
 /// readers must get past it.
 #[test]
 fn unreadable_batch_does_not_hide_later_batches_and_repair_empties_it() {
-    let mut broker = Broker::start(&["--log.retention.check.interval.ms", "200"]);
+    let mut broker = start_broker(&["--log.retention.check.interval.ms", "200"]);
     let mut client = broker.client();
     let settings = [("segment.bytes", "1024"), ("segment.ms", "500")];
     create(&mut client, "t", &settings);
@@ -220,16 +220,11 @@ fn unreadable_batch_does_not_hide_later_batches_and_repair_empties_it() {
     create(&mut client, "u", &[]);
     assert_eq!(client.produce("u", -1, &nonsense), Some((0, 0)));
     assert_eq!(client.produce("u", -1, &good), Some((0, 1)));
-    let _ = broker.child.kill();
-    let _ = broker.child.wait();
-    let dir = broker.dir.path().to_owned();
+    broker.kill();
+    let dir = broker.data().to_owned();
     let repair = |args: &[&str]| {
-        let repaired = testkit::Command::new(env!("CARGO_BIN_EXE_weir"))
-            .arg("repair")
-            .args(args)
-            .arg(&dir)
-            .output()
-            .unwrap();
+        let repaired =
+            testkit::Command::new(WEIR).arg("repair").args(args).arg(&dir).output().unwrap();
         assert!(repaired.status.success(), "{}", String::from_utf8_lossy(&repaired.stderr));
         String::from_utf8_lossy(&repaired.stdout).into_owned()
     };
@@ -257,7 +252,7 @@ fn unreadable_batch_does_not_hide_later_batches_and_repair_empties_it() {
 
 #[test]
 fn repair_does_not_shorten_segment_that_continues_in_tail_cache() {
-    let mut broker = Broker::start(&["--weir.tail.shared", "/dev/shm"]);
+    let mut broker = start_broker(&["--weir.tail.shared", "/dev/shm"]);
     let mut client = broker.client();
     create(&mut client, "t", &[]);
     let now = now();
@@ -266,28 +261,26 @@ fn repair_does_not_shorten_segment_that_continues_in_tail_cache() {
     assert_eq!(client.produce("t", -1, &nonsense), Some((0, 0)));
     let good = raw_batch(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now, now, 0);
     assert_eq!(client.produce("t", 1, &good), Some((0, 1)));
-    let _ = broker.child.kill();
-    let _ = broker.child.wait();
-    let mut repair = testkit::Command::new(env!("CARGO_BIN_EXE_weir"));
-    repair.args(["repair", "--empty-unreadable"]).arg(broker.dir.path()).output().unwrap();
+    broker.kill();
+    let mut repair = testkit::Command::new(WEIR);
+    repair.args(["repair", "--empty-unreadable"]).arg(broker.data()).output().unwrap();
     broker.kill_and_restart();
     assert_eq!(broker.client().produce("t", -1, &good), Some((0, 2)));
 }
 
 #[test]
 fn repair_truncation_reports_and_quarantines_tail_cache_data() {
-    let mut broker = Broker::start(&["--weir.tail.shared", "/dev/shm"]);
+    let mut broker = start_broker(&["--weir.tail.shared", "/dev/shm"]);
     let mut client = broker.client();
     create(&mut client, "t", &[]);
     let good = raw_batch(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0);
     for offset in 0..20 {
         assert_eq!(client.produce("t", -1, &good), Some((0, offset)));
     }
-    runtime::process::terminate(broker.child.id());
-    assert!(broker.child.wait().unwrap().success());
-    let dir = broker.dir.path().to_owned();
+    broker.stop();
+    let dir = broker.data().to_owned();
     let repair = |flags: &[&str]| {
-        let mut repair = testkit::Command::new(env!("CARGO_BIN_EXE_weir"));
+        let mut repair = testkit::Command::new(WEIR);
         String::from_utf8(repair.arg("repair").args(flags).arg(&dir).output().unwrap().stdout)
             .unwrap()
     };
@@ -296,8 +289,7 @@ fn repair_truncation_reports_and_quarantines_tail_cache_data() {
     let is_in_memory = (0..10).any(|_| {
         broker.kill_and_restart();
         assert_eq!(broker.client().produce("t", 1, &good).unwrap().0, 0);
-        let _ = broker.child.kill();
-        let _ = broker.child.wait();
+        broker.kill();
         repair(&[]).contains("bytes are in the shared-memory tail cache")
     });
     assert!(is_in_memory);
@@ -318,21 +310,20 @@ fn repair_truncation_reports_and_quarantines_tail_cache_data() {
 #[test]
 fn copied_log_dir_neither_uses_nor_destroys_tail_cache_of_original() {
     let args = ["--weir.tail.shared", "/dev/shm"];
-    let (mut original, mut copy) = (Broker::start(&args), Broker::start(&args));
+    let (mut original, mut copy) = (start_broker(&args), start_broker(&args));
     let good = raw_batch(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0);
     create(&mut original.client(), "t", &[]);
     assert_eq!(original.client().produce("t", -1, &good), Some((0, 0)));
     for broker in [&mut original, &mut copy] {
-        runtime::process::terminate(broker.child.id());
-        assert!(broker.child.wait().unwrap().success());
+        broker.stop();
     }
-    std::fs::remove_dir_all(copy.dir.path()).unwrap();
+    std::fs::remove_dir_all(copy.data()).unwrap();
     let mut cp = testkit::Command::new("cp");
-    assert!(cp.arg("-a").args([original.dir.path(), copy.dir.path()]).status().unwrap().success());
+    assert!(cp.arg("-a").args([original.data(), copy.data()]).status().unwrap().success());
     original.kill_and_restart();
     let mut client = original.client();
     (1..4).for_each(|offset| assert_eq!(client.produce("t", 1, &good), Some((0, offset))));
-    let _ = (original.child.kill(), original.child.wait());
+    original.kill();
     for (broker, end) in [(&mut copy, 1), (&mut original, 4)] {
         broker.kill_and_restart();
         assert_eq!(broker.client().produce("t", -1, &good), Some((0, end)));
@@ -341,11 +332,11 @@ fn copied_log_dir_neither_uses_nor_destroys_tail_cache_of_original() {
 
 #[test]
 fn tail_cache_is_recovered_when_memory_runs_file_is_unreadable() {
-    let mut broker = Broker::start(&["--weir.tail.shared", "/dev/shm"]);
+    let mut broker = start_broker(&["--weir.tail.shared", "/dev/shm"]);
     let (mut client, good) =
         (broker.client(), raw_batch(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0));
     create(&mut client, "t", &[]);
-    let runs = broker.dir.path().join("memory-runs");
+    let runs = broker.data().join("memory-runs");
     std::fs::remove_file(&runs).unwrap();
     std::fs::create_dir(&runs).unwrap();
     (0..3).for_each(|offset| assert_eq!(client.produce("t", 1, &good), Some((0, offset))));
@@ -357,7 +348,7 @@ fn tail_cache_is_recovered_when_memory_runs_file_is_unreadable() {
 fn broker_without_usable_shared_memory_starts_and_loses_nothing() {
     // The directory is unset, missing, not a tmpfs, or not writable.
     for dir in ["", "/dev/shm/weir-has-no-such-directory", ".", "/proc"] {
-        let mut broker = Broker::start(&["--weir.tail.shared", dir]);
+        let mut broker = start_broker(&["--weir.tail.shared", dir]);
         create(&mut broker.client(), "t", &[]);
         let good = raw_batch(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0);
         assert_eq!(broker.client().produce("t", 1, &good), Some((0, 0)));
@@ -370,7 +361,7 @@ fn broker_without_usable_shared_memory_starts_and_loses_nothing() {
 /// completes on a directory with an older format version.
 #[test]
 fn repair_keeps_truncated_data_in_quarantine() {
-    let mut broker = Broker::start(&[]);
+    let mut broker = start_broker(&[]);
     let mut client = broker.client();
     create(&mut client, "t", &[]);
     let now = now();
@@ -378,9 +369,8 @@ fn repair_keeps_truncated_data_in_quarantine() {
     for offset in 0..20 {
         assert_eq!(client.produce("t", -1, &good), Some((0, offset)));
     }
-    let stopped = testkit::Command::new("kill").arg(broker.child.id().to_string()).status();
-    assert!(stopped.unwrap().success() && broker.child.wait().unwrap().success());
-    let dir = broker.dir.path().to_owned();
+    broker.stop();
+    let dir = broker.data().to_owned();
     let partition = std::fs::read_dir(dir.join("partitions")).unwrap().next().unwrap().unwrap();
     let log = partition.path().join("00000000000000000000.log");
     let mut bytes = std::fs::read(&log).unwrap();
@@ -395,11 +385,8 @@ fn repair_keeps_truncated_data_in_quarantine() {
         block[body..].copy_from_slice(&crc.to_be_bytes());
         std::fs::write(&copy, &block).unwrap();
     }
-    let repaired = testkit::Command::new(env!("CARGO_BIN_EXE_weir"))
-        .args(["repair", "--cut"])
-        .arg(&dir)
-        .output()
-        .unwrap();
+    let repaired =
+        testkit::Command::new(WEIR).args(["repair", "--cut"]).arg(&dir).output().unwrap();
     let message = String::from_utf8_lossy(&repaired.stdout).into_owned();
     assert!(repaired.status.success(), "{message}{}", String::from_utf8_lossy(&repaired.stderr));
     assert!(

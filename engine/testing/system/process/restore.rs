@@ -1,14 +1,14 @@
 //! `weir remote restore` and `weir remote check`, with a directory as the object store.
 
-use crate::common::logged::{Logged, WEIR, refusal, temporary};
+use crate::common::{BrokerExt, WEIR, refusal, temporary};
 use crate::tiered_broker::{
-    EARLIEST, LATEST, LATEST_TIERED, TIERED, TieredBroker, command, directory_store, files, until,
+    EARLIEST, LATEST, LATEST_TIERED, TIERED, TieredBroker, command, directory_store, files,
 };
 use crate::transactions::Transactional;
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use testkit::Command;
+use testkit::{Command, eventually};
 use wire::messages::*;
 
 const SNAPSHOTS: &str = "weir.remote.snapshot.interval.ms=50";
@@ -112,16 +112,11 @@ fn snapshots(home: &Path) -> String {
 
 #[track_caller]
 pub(crate) fn await_snapshot(home: &Path, text: &str) {
-    until(&format!("a snapshot with {text}"), || snapshots(home).contains(text));
+    eventually(&format!("a snapshot with {text}"), || snapshots(home).contains(text));
 }
 
 pub(crate) fn await_upload(broker: &mut TieredBroker, offset: i64) {
-    until("the upload", || broker.offset(LATEST_TIERED) >= offset);
-}
-
-pub(crate) fn kill(broker: &mut TieredBroker) {
-    broker.process.child.kill().unwrap();
-    broker.process.child.wait().unwrap();
+    eventually("the upload", || broker.offset(LATEST_TIERED) >= offset);
 }
 
 pub(crate) fn flip_bit(path: &Path, position: impl FnOnce(usize) -> usize) {
@@ -137,7 +132,7 @@ fn commit(broker: &mut TieredBroker, group: &str, topic: &str, offset: i64) {
         vec![OffsetCommitTopic { name: topic.to_owned(), partitions, ..Default::default() }];
     let group_id = group.to_owned();
     let request = OffsetCommitRequest { group_id, generation_id: -1, topics, ..Default::default() };
-    until("the commit", || {
+    eventually("the commit", || {
         let response: OffsetCommitResponse = broker.client.call(&request, 7);
         response.topics[0].partitions[0].error_code == 0
     });
@@ -145,10 +140,9 @@ fn commit(broker: &mut TieredBroker, group: &str, topic: &str, offset: i64) {
 
 fn committed(broker: &mut TieredBroker, group: &str) -> Option<i64> {
     let request = OffsetFetchRequest { group_id: group.to_owned(), ..Default::default() };
-    let mut response = OffsetFetchResponse::default();
-    until("the coordinator", || {
-        response = broker.client.call(&request, 7);
-        response.error_code == 0
+    let response = eventually("the coordinator has loaded", || {
+        Some(broker.client.call::<_, OffsetFetchResponse>(&request, 7))
+            .filter(|one| one.error_code == 0)
     });
     response.topics.first()?.partitions[0].committed_offset
 }
@@ -160,10 +154,9 @@ pub(crate) fn open_transaction(broker: &mut TieredBroker) -> Producer {
         transaction_timeout_ms: 600_000,
         ..Default::default()
     };
-    let mut response = InitProducerIdResponse::default();
-    until("a producer id", || {
-        response = broker.client.call(&request, 5);
-        response.error_code == 0
+    let response = eventually("a producer id", || {
+        Some(broker.client.call::<_, InitProducerIdResponse>(&request, 5))
+            .filter(|one| one.error_code == 0)
     });
     let producer =
         Producer { id: ProducerId(response.producer_id), epoch: response.producer_epoch };
@@ -234,7 +227,7 @@ fn a_restore_fences_the_old_running_broker_and_the_restored_broker_takes_over() 
     commit(&mut old, "zombie", "t", 1);
     admin(&old, "topic create zombie");
     old.write(10);
-    until("the fencing", || old.metric(FENCED) == 1.0);
+    eventually("the fencing", || old.metric(FENCED) == 1.0);
     new.write(10);
     new.await_eviction();
     new.restart(|_| settings(home, AUTHORIZER));
@@ -245,7 +238,7 @@ fn a_restore_fences_the_old_running_broker_and_the_restored_broker_takes_over() 
     // The aborted transaction stays hidden through a second restore.
     commit(&mut new, "behind", "t", 77);
     await_snapshot(home, "\"offset\":77");
-    kill(&mut new);
+    new.process.kill();
     let (mut third, result) = restored(home, &new, AUTHORIZER);
     assert!(result["generation"] == 2 && result["source_cluster_id"] == after.0, "{result:#}");
     assert!(end_offset(&result, "t") > end && identity(&mut third).1 > after.1 + 1);
@@ -265,27 +258,27 @@ fn restored_kraft_cluster_omits_deleted_topics_and_can_run_in_kraft_mode_again()
         listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
     let mut old = source(ROLES);
     let home = &old.dir.path().to_owned();
-    until("a leader", || old.list_offset(LATEST).error_code == 0);
+    eventually("a leader", || old.list_offset(LATEST).error_code == 0);
     old.write(10);
     admin(&old, "topic delete-records t --partition 0 --offset 25");
     commit(&mut old, "g", "t", 3);
     assert_eq!(old.create("gone", &format!("{TIERED} local.retention.ms=1")), Ok(()));
-    until("a record", || {
+    eventually("a record", || {
         old.client.produce("gone", -1, &crate::common::batch(1, 1)).unwrap().0 == 0
     });
     let count =
         |ending: &str| bucket(home).iter().filter(|(path, _)| path.ends_with(ending)).count();
-    until("two heads", || count("head") == 2);
+    eventually("two heads", || count("head") == 2);
     ["\"gone\"", "\"offset\":3"].iter().for_each(|text| await_snapshot(home, text));
     let snapshot = file_named(home, "state/metadata");
     let outdated = std::fs::read(&snapshot).unwrap();
     admin(&old, "topic delete gone");
     let is_marker = |path: &PathBuf| path.parent().unwrap().ends_with("trash");
-    until("the marker", || files(&home.join("bucket")).iter().any(is_marker));
+    eventually("the marker", || files(&home.join("bucket")).iter().any(is_marker));
     let dry_run = || report("restore --dry-run", home, &home.join("unused"), 0);
-    until("the new log start offset", || dry_run()["partitions"][0]["start_offset"] == 25);
+    eventually("the new log start offset", || dry_run()["partitions"][0]["start_offset"] == 25);
     let issued = old.client.init(None).unwrap().id;
-    kill(&mut old);
+    old.process.kill();
     std::fs::write(snapshot, outdated).unwrap();
 
     let (mut new, result) = restored(home, &old, "");
@@ -293,7 +286,7 @@ fn restored_kraft_cluster_omits_deleted_topics_and_can_run_in_kraft_mode_again()
     assert!(!admin(&new, "topic list").contains("gone"));
     assert_eq!((new.offset(EARLIEST), committed(&mut new, "g")), (25, Some(25)));
     new.restart(|_| settings(home, ROLES));
-    until("a leader", || new.list_offset(LATEST).error_code == 0);
+    eventually("a leader", || new.list_offset(LATEST).error_code == 0);
     assert!(new.client.init(None).unwrap().id > issued);
     new.write(10);
     new.await_eviction();
@@ -311,7 +304,7 @@ fn a_refused_restore_changes_nothing_and_no_broker_starts_on_an_interrupted_rest
     old.write(10);
     await_upload(&mut old, 80);
     await_snapshot(home, "\"t\"");
-    kill(&mut old);
+    old.process.kill();
     let before = bucket(home);
     assert!(refused("", home, home).contains("is not empty"));
     assert!(refused("--source-cluster other", home, target).contains("one of first"));
@@ -338,7 +331,7 @@ fn a_refused_restore_changes_nothing_and_no_broker_starts_on_an_interrupted_rest
     std::fs::remove_file(home.join("bucket/second")).unwrap();
     assert_eq!(report("restore --weir.cluster.id second", home, target, 0)["generation"], 2);
     assert!(refused("", home, target).contains("is not empty"));
-    old.process = Logged::start(command(target, &settings(home, "")));
+    old.process = command(target, &settings(home, "")).start();
     old.client = old.process.client();
     let end = old.offset(LATEST);
     old.written.retain(|(at, _)| *at < end);
@@ -354,11 +347,11 @@ fn a_broker_that_lost_its_disk_does_not_overwrite_its_old_snapshots_in_the_bucke
     old.write(10);
     await_upload(&mut old, 80);
     await_snapshot(home, "\"t\"");
-    kill(&mut old);
+    old.process.kill();
     let mut empty = TieredBroker::start(|_| settings(home, SAME_ID));
     assert_eq!(empty.create("t", ""), Ok(()));
     commit(&mut empty, "late", "t", 0);
-    until("the warning", || empty.process.log().contains("run `weir remote restore`"));
+    eventually("the warning", || empty.process.log().contains("run `weir remote restore`"));
     assert!(!snapshots(home).contains("late"));
     let (mut new, _) = restored(home, &old, "");
     assert!(new.written.len() > 80 && committed(&mut new, "late").is_none());
@@ -397,7 +390,7 @@ fn remote_check_names_each_corrupt_or_missing_object_and_only_warns_of_orphans()
     }
     await_snapshot(home, "\"t\"");
     report("check --deep", home, home, 0);
-    kill(&mut broker);
+    broker.process.kill();
     let key = |path: &Path| path.strip_prefix(home.join("bucket")).unwrap().display().to_string();
     let found = |flags: &str, code: i32, severity: &str| {
         let result = report(&format!("check {flags}"), home, home, code);

@@ -2,10 +2,8 @@
 //! given as JVM options, such as in `KAFKA_OPTS`.
 
 use crate::audit_log::events;
-use crate::common::logged::{Logged, serve, temporary};
-use crate::common::{Client, free_port};
+use crate::common::{BrokerExt, Client, serve, start_broker, temporary};
 use crate::live_settings;
-use crate::oauth_provider::until;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer,
     KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,
@@ -15,7 +13,7 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::Arc;
-use testkit::Command;
+use testkit::{Broker, eventually, free_port};
 use wire::messages::{MetadataRequest, MetadataResponse};
 
 type Connection = StreamOwned<ClientConnection, TcpStream>;
@@ -85,20 +83,19 @@ impl Pki {
         transport::tls::client_config(&settings.into()).unwrap()
     }
 
-    fn node(&self, more: &[&str]) -> Command {
-        let mut command = serve(&[], &self.dir.path().join("data"), more);
-        command.args(["--weir.shards=2", "--ssl.client.auth=required"]);
-        command.arg("--listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:SSL");
-        command.args(["--ssl.keystore.location", &self.path("node.pem")]);
-        command.args(["--ssl.truststore.location", &self.path("ca.pem")]);
-        command.args(["--weir.audit.log.file", &self.path("audit.log")]);
-        command
+    fn node(&self, more: &[&str]) -> Broker {
+        serve(&self.dir.path().join("data"), more)
+            .args(["--weir.shards=2", "--ssl.client.auth=required"])
+            .args(["--listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:SSL"])
+            .args(["--ssl.keystore.location", &self.path("node.pem")])
+            .args(["--ssl.truststore.location", &self.path("ca.pem")])
+            .args(["--weir.audit.log.file", &self.path("audit.log")])
     }
 }
 
 fn connect(address: &str, config: &Arc<ClientConfig>) -> Connection {
     let session = ClientConnection::new(Arc::clone(config), "localhost".try_into().unwrap());
-    StreamOwned::new(session.unwrap(), Client::connect(address).with_long_timeout().stream)
+    StreamOwned::new(session.unwrap(), Client::connect(address).stream)
 }
 
 fn is_served(connection: &mut Connection) -> bool {
@@ -119,7 +116,7 @@ fn a_reloaded_crl_closes_exactly_the_revoked_connections_of_brokers_and_controll
         format!("--override=listeners=PLAINTEXT://{},CONTROLLER://{}", addresses[0], addresses[1]);
     pki.publish(&[1], 3000);
     let crl = format!("--ssl.crl.location={}", pki.path("crl.pem"));
-    let broker = Logged::start(pki.node(&[&listeners, &crl, "--process.roles=broker,controller"]));
+    let broker = pki.node(&[&listeners, &crl, "--process.roles=broker,controller"]).start();
     let [revoked, doomed, kept] = [1, 2, 3].map(|serial| pki.client(serial, "TLSv1.2,TLSv1.3"));
     let connections = |config| addresses.each_ref().map(|address| connect(address, config));
     assert!(!connections(&revoked).iter_mut().any(is_served));
@@ -128,12 +125,12 @@ fn a_reloaded_crl_closes_exactly_the_revoked_connections_of_brokers_and_controll
 
     pki.publish(&[1, 2], 3000);
     let audited = || events(pki.path("audit.log").as_ref(), "revocation", &["principal"]);
-    until("both idle connections are closed", || audited() == ["User:CN=2"; 2]);
+    eventually("both idle connections are closed", || audited() == ["User:CN=2"; 2]);
     assert!(!closed.iter_mut().chain(&mut connections(&doomed)).any(is_served));
     assert!(open.iter_mut().all(is_served));
 
     pki.replace("crl.pem", "not a CRL");
-    until("the failure is logged", || broker.log().contains("the file is not a CRL"));
+    eventually("the failure is logged", || broker.log().contains("the file is not a CRL"));
     assert!(!connections(&doomed).iter_mut().any(is_served));
     assert!(connections(&kept).iter_mut().all(is_served));
 }
@@ -142,7 +139,7 @@ fn a_reloaded_crl_closes_exactly_the_revoked_connections_of_brokers_and_controll
 fn open_client_connection_fails_once_the_clients_crl_revokes_the_server_certificate() {
     let pki = Pki::new();
     pki.publish(&[], 3000);
-    let broker = Logged::start(pki.node(&[]));
+    let broker = pki.node(&[]).start();
     let settings = [
         ("security.protocol", "SSL".to_owned()),
         ("ssl.endpoint.identification.algorithm", String::new()),
@@ -169,16 +166,16 @@ fn open_client_connection_fails_once_the_clients_crl_revokes_the_server_certific
 fn an_expired_crl_admits_no_client_and_an_unreadable_one_stops_the_start() {
     let pki = Pki::new();
     let crl = format!("--ssl.crl.location={}", pki.path("crl.pem"));
-    let (_, log) = Logged::try_start(&mut pki.node(&[&crl])).err().unwrap();
+    let log = pki.node(&[&crl]).try_start().unwrap_err().log;
     assert!(log.lines().count() == 1 && log.contains("ssl.crl.location"), "{log}");
     pki.publish(&[], 2021);
-    let (broker, client) = (Logged::start(pki.node(&[&crl])), pki.client(1, "TLSv1.3"));
+    let (mut broker, client) = (pki.node(&[&crl]).start(), pki.client(1, "TLSv1.3"));
     assert!(!is_served(&mut connect(&broker.address, &client)));
-    assert!(broker.page("/readyz").contains("expired at 2021-01-01"));
+    assert!(broker.get("/readyz").unwrap().contains("expired at 2021-01-01"));
     assert!(broker.metrics().contains("weir_crl_expiry_seconds{listener=\"PLAINTEXT\"} -"));
     pki.publish(&[], 3000);
-    until("the new CRL is loaded", || is_served(&mut connect(&broker.address, &client)));
-    assert!(broker.page("/readyz").starts_with("HTTP/1.1 200"));
+    eventually("the new CRL is loaded", || is_served(&mut connect(&broker.address, &client)));
+    assert!(broker.get("/readyz").unwrap().starts_with("HTTP/1.1 200"));
     assert_eq!(broker.stop().matches("A CRL has expired.").count(), 1);
 }
 
@@ -192,16 +189,15 @@ fn security_restriction_in_jvm_options_is_either_enforced_or_fails_startup() {
         ("EXTRA_ARGS", "com.sun.net.ssl.checkRevocation"),
         ("KAFKA_JVM_PERFORMANCE_OPTS", "java.security.manager"),
     ] {
-        let started = Logged::try_start(pki.node(&[]).env(variable, format!("-D{name}=true")));
-        assert!(started.err().unwrap().1.contains(name), "{variable}");
+        let started = pki.node(&[]).env(variable, format!("-D{name}=true")).try_start();
+        assert!(started.unwrap_err().log.contains(name), "{variable}");
     }
     pki.replace("java.security", "include policy\n");
     let option = format!("\u{feff}-Djava.security.properties={}", pki.path("java.security"));
     pki.replace("options", &option);
     pki.replace("policy", "jdk.tls.disabledAlgorithms=SSLv3, TLSv1, \\\n  TLSv1.2, RC4\n");
-    let mut command = pki.node(&[]);
-    command.env("KAFKA_OPTS", format!("-XX:VMOptionsFile={}", pki.path("options")));
-    let broker = Logged::start(command);
+    let options = format!("-XX:VMOptionsFile={}", pki.path("options"));
+    let broker = pki.node(&[]).env("KAFKA_OPTS", options).start();
     let serves = |version| is_served(&mut connect(&broker.address, &pki.client(1, version)));
     assert_eq!(["TLSv1.2", "TLSv1.3"].map(serves), [false, true]);
 }
@@ -209,7 +205,7 @@ fn security_restriction_in_jvm_options_is_either_enforced_or_fails_startup() {
 #[test]
 fn dynamic_truststore_replaces_that_of_the_file_and_an_unreadable_one_is_rejected() {
     let (pki, other, port) = (Pki::new(), Pki::new(), free_port());
-    let mut broker = crate::common::Broker::start(&[
+    let mut broker = start_broker(&[
         "--listeners",
         &format!("127.0.0.1:0,SSL://localhost:{port}"),
         "--ssl.client.auth=required",

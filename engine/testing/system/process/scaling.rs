@@ -1,12 +1,13 @@
 //! Tests that the broker spreads a saturating load over its shards, and that its limit on request
 //! memory holds across all shards.
 
-use crate::common::{Broker, Client, batch, body, free_port, visit_all};
+use crate::common::{BrokerExt, Client, batch, body, start_broker, visit_all};
 use model::{ErrorCode, RecordBatch, TopicId};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use testkit::{eventually, free_address, try_eventually};
 use wire::ApiKey;
 use wire::fetch::{FetchLimits, FetchPosition, put_request, read_response};
 use wire::messages::{
@@ -84,11 +85,11 @@ fn consume_until(mut client: Client, is_done: &AtomicBool) {
 
 #[test]
 fn a_saturating_load_spreads_over_all_shards_without_an_error_a_reordering_or_a_loss() {
-    let metrics = format!("127.0.0.1:{}", free_port());
+    let metrics = free_address();
     let shards = ["--weir.shards", "4", "--weir.shards.active.min", "1"];
-    let mut broker = Broker::start(&[&shards[..], &["--weir.metrics.listen", &metrics]].concat());
+    let mut broker = start_broker(&[&shards[..], &["--weir.metrics.listen", &metrics]].concat());
     broker.client().create("t", PARTITIONS);
-    let (is_done, client) = (&AtomicBool::new(false), || broker.client().with_long_timeout());
+    let (is_done, client) = (&AtomicBool::new(false), || broker.client());
     // The active shards double twice, and each time half of the partitions move to a new shard.
     let is_spread = || {
         metric(&metrics, "weir_shards_active") == 4.0
@@ -98,10 +99,8 @@ fn a_saturating_load_spreads_over_all_shards_without_an_error_a_reordering_or_a_
         let produce = |number| scope.spawn(move || produce_until(client(), 2 * number, is_done));
         let producers: Vec<_> = (0..PRODUCERS).map(produce).collect();
         scope.spawn(move || consume_until(client(), is_done));
-        let deadline = Instant::now() + Duration::from_secs(120);
-        while !is_spread() && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(200));
-        }
+        // A panic here would leave the threads running.
+        let _ = try_eventually("the load is spread", is_spread);
         std::thread::sleep(Duration::from_millis(200));
         is_done.store(true, Relaxed);
         producers.into_iter().map(|producer| producer.join().unwrap()).collect()
@@ -110,22 +109,21 @@ fn a_saturating_load_spreads_over_all_shards_without_an_error_a_reordering_or_a_
     broker.kill_and_restart();
     for partition in 0..PARTITIONS {
         let (mut end, request) = (0, FetchPosition { partition, offset: 0 });
-        let error =
-            visit_all(&mut broker.client().with_long_timeout(), "t", request, |batch, offset| {
-                assert_eq!(batch.base_offset().0, offset);
-                end = batch.last_offset().0 + 1;
-            });
+        let error = visit_all(&mut broker.client(), "t", request, |batch, offset| {
+            assert_eq!(batch.base_offset().0, offset);
+            end = batch.last_offset().0 + 1;
+        });
         assert_eq!((error, end), (ErrorCode::None, ends[partition as usize / 2]));
     }
 }
 
 #[test]
 fn partitions_move_between_shards_despite_slow_requests_and_an_offline_partition() {
-    let metrics = format!("127.0.0.1:{}", free_port());
+    let metrics = free_address();
     let shards = ["--weir.shards", "4", "--weir.shards.active.min", "1"];
-    let mut broker = Broker::start(&[&shards[..], &["--weir.metrics.listen", &metrics]].concat());
+    let mut broker = start_broker(&[&shards[..], &["--weir.metrics.listen", &metrics]].concat());
     broker.client().create("broken", 4);
-    std::fs::remove_dir_all(broker.dir.path().join("partitions")).unwrap();
+    std::fs::remove_dir_all(broker.data().join("partitions")).unwrap();
     broker.kill_and_restart();
     let config =
         CreatableTopicConfig { name: "compression.type".into(), value: Some("gzip".into()) };
@@ -150,7 +148,7 @@ fn partitions_move_between_shards_despite_slow_requests_and_an_offline_partition
     };
     std::thread::scope(|scope| {
         for partition in 0..PRODUCERS {
-            let mut client = broker.client().with_long_timeout();
+            let mut client = broker.client();
             scope.spawn(move || {
                 let frame = client.produce_frame("t", 1, &[(partition, records)]);
                 (0..4).for_each(|_| client.send(&frame));
@@ -160,10 +158,8 @@ fn partitions_move_between_shards_despite_slow_requests_and_an_offline_partition
                 }
             });
         }
-        let deadline = Instant::now() + Duration::from_secs(120);
-        while !is_spread() && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(200));
-        }
+        // A panic here would leave the threads running.
+        let _ = try_eventually("the load is spread", is_spread);
         is_done.store(true, Relaxed);
     });
     assert!(is_spread() && metric(&metrics, "weir_partition_handover_failures_total") >= 2.0);
@@ -172,9 +168,9 @@ fn partitions_move_between_shards_despite_slow_requests_and_an_offline_partition
 #[test]
 fn large_waiting_fetch_requests_stay_within_the_request_memory_limits() {
     const FETCHES: usize = 100;
-    let metrics = format!("127.0.0.1:{}", free_port());
+    let metrics = free_address();
     let budget = ["--queued.max.request.bytes", "67108864"];
-    let broker = Broker::start(&[&budget[..], &["--weir.metrics.listen", &metrics]].concat());
+    let broker = start_broker(&[&budget[..], &["--weir.metrics.listen", &metrics]].concat());
     broker.client().create("t", 1);
     let resident_mib = || metric(&metrics, "process_resident_memory_bytes") as usize >> 20;
     let (idle, requests) =
@@ -186,10 +182,10 @@ fn large_waiting_fetch_requests_stay_within_the_request_memory_limits() {
         client
     };
     let (_clients, mut peak): (Vec<Client>, _) = ((0..FETCHES).map(wait).collect(), 0);
-    while metric(&metrics, "weir_requests_total{api=\"Fetch\"}") < FETCHES as f64 {
+    eventually("all fetches have arrived", || {
         peak = peak.max(resident_mib());
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        metric(&metrics, "weir_requests_total{api=\"Fetch\"}") >= FETCHES as f64
+    });
     // Growth is at most twice `queued.max.request.bytes`, plus each connection's receive buffer.
     let grown = peak.max(resident_mib()) - idle;
     assert!(grown <= 2 * 64 + FETCHES * 6 / 10, "{grown} MiB");

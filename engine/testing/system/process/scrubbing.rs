@@ -2,12 +2,14 @@
 //! reads, and repairs it from another replica or from the object store.
 
 use crate::cluster_health::health;
+use crate::common::WEIR;
 use crate::monitoring::{page, sum};
 use crate::produce_consume::{Running, text};
-use crate::three_nodes::ThreeNodes;
-use crate::tiered_broker::{LATEST_TIERED, TieredBroker, directory_store, files, until};
+use crate::three_nodes::three_nodes;
+use crate::tiered_broker::{LATEST_TIERED, TieredBroker, directory_store, files};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use testkit::eventually;
 
 const OFTEN: &str = "weir.scrub.interval.ms=200";
 
@@ -27,7 +29,7 @@ impl Flipped {
             Some(Self { path, position, intact: bytes[position] })
         };
         let mut found = None;
-        until("the text is in a file", || {
+        eventually("the text is in a file", || {
             let is_candidate = |path: &PathBuf| path.extension().is_some_and(|e| e == extension);
             found = files(dir).into_iter().filter(is_candidate).find_map(find);
             found.is_some()
@@ -56,26 +58,26 @@ fn standalone_broker_reports_corrupt_offsets_until_those_records_are_deleted() {
     broker.create("t", "segment.bytes=8192").unwrap();
     broker.write(20);
     flip_record(&broker);
-    until("the finding", || broker.metric("weir_scrub_corrupt_partitions") == 1.0);
+    eventually("the finding", || broker.metric("weir_scrub_corrupt_partitions") == 1.0);
     // The corruption is still reported after a restart, without another scrub pass.
-    until("the finding is stored", || {
+    eventually("the finding is stored", || {
         let stored = std::fs::read_to_string(broker.dir.path().join("data/scrub"));
         stored.is_ok_and(|text| text.contains("corrupt"))
     });
     broker.restart(|_| String::new());
     let at = &broker.process.address;
-    until("the state is loaded", || broker.metric("weir_scrub_corrupt_partitions") == 1.0);
+    eventually("the state is loaded", || broker.metric("weir_scrub_corrupt_partitions") == 1.0);
     let report = Running::start(at, "cluster health").finish(b"");
     let table = String::from_utf8(report.stdout).unwrap();
     assert!(!report.status.success() && table.contains("t-0 offsets 40 to 49"), "{table}");
     text(at, "topic trim t -p 0 -o 60", "");
-    until("the finding is gone", || health(at).0 == Some(0));
+    eventually("the finding is gone", || health(at).0 == Some(0));
 }
 
 /// The exit code and the output of `weir repair` with these flags. The output omits `dir`, whose
 /// random name can contain a partition's name, as in `weir-test-0a1b`.
 fn repair(dir: &Path, flags: &[&str]) -> (Option<i32>, String) {
-    let mut command = testkit::Command::new(env!("CARGO_BIN_EXE_weir"));
+    let mut command = testkit::Command::new(WEIR);
     let output = command.arg("repair").arg(dir.join("data")).args(flags).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     (output.status.code(), text.replace(dir.to_str().unwrap(), ""))
@@ -117,10 +119,10 @@ fn scrubber_repairs_a_corrupt_local_segment_from_the_object_store() {
     let mut broker = TieredBroker::start(|dir| format!("{} {OFTEN}", directory_store(dir)));
     broker.create("t", "remote.storage.enable=true segment.bytes=8192").unwrap();
     broker.write(30);
-    until("the upload", || broker.offset(LATEST_TIERED) >= 100);
+    eventually("the upload", || broker.offset(LATEST_TIERED) >= 100);
     let flipped = flip_record(&broker);
-    until("the repair", || flipped.is_repaired());
-    until("the finding is gone", || broker.metric("weir_scrub_corrupt_partitions") == 0.0);
+    eventually("the repair", || flipped.is_repaired());
+    eventually("the finding is gone", || broker.metric("weir_scrub_corrupt_partitions") == 0.0);
     assert_eq!(broker.metric("weir_scrub_corruptions_total"), 1.0);
     broker.assert_reads_from(0);
 }
@@ -133,32 +135,39 @@ fn scrub_pass_resumes_where_it_stopped_after_a_broker_restart() {
     let stored = (broker.written.len() * 200) as f64;
     let state = broker.dir.path().join("data/scrub");
     broker.restart(|_| "weir.scrub.max.bytes.per.second=60000".to_owned());
-    until("a third of the pass", || broker.metric("weir_scrub_bytes_total") > stored / 3.0);
+    eventually("a third of the pass", || broker.metric("weir_scrub_bytes_total") > stored / 3.0);
     let earlier = std::fs::read(&state).ok();
-    until("the progress is stored", || std::fs::read(&state).ok() != earlier);
+    eventually("the progress is stored", || std::fs::read(&state).ok() != earlier);
     broker.restart(|_| String::new());
-    until("the end of the pass", || broker.metric("weir_scrub_passes_total") == 1.0);
+    eventually("the end of the pass", || broker.metric("weir_scrub_passes_total") == 1.0);
     let read = broker.metric("weir_scrub_bytes_total");
     assert!(read < stored * 0.8, "{read} of {stored} bytes were read again");
 }
 
 #[test]
 fn each_of_three_nodes_repairs_its_replica_and_its_metadata_log() {
-    let nodes = ThreeNodes::start(&[&format!("--{OFTEN}"), "--log.segment.bytes=1048576"]);
-    let at = &nodes.brokers[0];
+    let cluster = three_nodes(&[&format!("--{OFTEN}"), "--log.segment.bytes=1048576"]);
+    let at = &cluster.nodes[0].address;
     let record = |number: usize| format!("record {number} {}\n", "x".repeat(100_000));
     let records: String = (0..30).map(record).collect();
     text(at, "produce t", &records);
     text(at, "topic create marked-topic -p 1 -r 1", "");
     for index in 0..3 {
-        let metric = |name| sum(&page(nodes.metrics[index], "/metrics"), name);
-        let flipped = Flipped::within(&nodes.data(index).join("partitions"), "log", "record 3 ");
-        until("the repair of the replica", || flipped.is_repaired());
-        Flipped::within(&nodes.data(index).join("__cluster_metadata-0"), "log", "marked-topic");
-        until("the repair of the metadata", || metric("weir_scrub_metadata_repairs_total") > 0.0);
-        until("the finding is gone", || metric("weir_scrub_corrupt_partitions") == 0.0);
+        let metric = |name| sum(&page(&cluster.nodes[index], "/metrics"), name);
+        let flipped =
+            Flipped::within(&cluster.nodes[index].data().join("partitions"), "log", "record 3 ");
+        eventually("the repair of the replica", || flipped.is_repaired());
+        Flipped::within(
+            &cluster.nodes[index].data().join("__cluster_metadata-0"),
+            "log",
+            "marked-topic",
+        );
+        eventually("the repair of the metadata", || {
+            metric("weir_scrub_metadata_repairs_total") > 0.0
+        });
+        eventually("the finding is gone", || metric("weir_scrub_corrupt_partitions") == 0.0);
         assert_eq!(metric("weir_scrub_corruptions_total"), 1.0);
     }
-    until("the cluster is healthy", || health(at).0 == Some(0));
+    eventually("the cluster is healthy", || health(at).0 == Some(0));
     assert!(text(at, "consume t --from-beginning -n 30", "") == records);
 }

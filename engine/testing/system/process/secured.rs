@@ -2,58 +2,32 @@
 //! of a cluster.
 
 use crate::common::sharer::ShareConsumer;
-use crate::common::{Broker, Client, batch, fetch_all, free_port, weir};
+use crate::common::{
+    BrokerExt, Client, WEIR, batch, failure_log, fetch_all, small_broker, start_broker, temporary,
+};
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use runtime::fs::TemporaryDir;
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
 use std::time::Duration;
-use testkit::Command;
+use testkit::{Broker, Command, eventually, free_address, free_port};
 use wire::messages::*;
 
 const TOPIC: i8 = 2;
 const READ: i8 = 3;
 const WRITE: i8 = 4;
 
-/// A child process that is killed on drop.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-fn start(file: &Path) -> Running {
-    let command = &mut weir(&["--config", file.to_str().unwrap()]);
-    Running(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
+fn configured(file: &Path) -> Broker {
+    small_broker(&["--config", file.to_str().unwrap()])
 }
 
 fn admin(args: &[&str], config: &Path) -> (bool, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_weir"))
-        .args(args)
-        .arg("--command-config")
-        .arg(config)
-        .output()
-        .unwrap();
+    let output =
+        Command::new(WEIR).args(args).arg("--command-config").arg(config).output().unwrap();
     let reported =
         String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     (output.status.success(), reported.into_owned())
-}
-
-/// Polls a condition for up to a minute, and panics if it never holds.
-fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    for _ in 0..600 {
-        if condition() {
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    panic!("not within a minute: {what}");
 }
 
 /// Writes a client properties file and returns its path.
@@ -86,7 +60,7 @@ fn allow(client: &mut Client, topic: &str, operation: i8) {
 
 #[test]
 fn authentication_and_acls_are_enforced_before_and_after_sigkill() {
-    let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
+    let dir = temporary();
     let (open, login) = (free_port(), free_port());
     let file = dir.path().join("weir.properties");
     let settings = format!(
@@ -97,13 +71,12 @@ fn authentication_and_acls_are_enforced_before_and_after_sigkill() {
         dir.path().join("data").display()
     );
     std::fs::write(&file, settings).unwrap();
-    let running = start(&file);
+    let running = configured(&file).start();
     let at = |port: u16| format!("127.0.0.1:{port}");
+
     let plain = dir.path().join("plain");
     std::fs::write(&plain, "").unwrap();
-    let serves = || admin(&["topic", "list", "-b", &at(open)], &plain).0;
-    until("the broker starts", serves);
-    let mut boss = Client::connect(&at(open));
+    let mut boss = running.client();
     // Use several partitions, so that some are owned by the other shard.
     for topic in ["t", "u"] {
         boss.create(topic, 4);
@@ -152,8 +125,8 @@ fn authentication_and_acls_are_enforced_before_and_after_sigkill() {
     let set = ["user", "set", "other", "-b", &at(open), "--password-file", word.to_str().unwrap()];
     assert!(admin(&set, &plain).0);
     drop(running);
-    let _running = start(&file);
-    until("the broker restarts", serves);
+    let _running = configured(&file).start();
+
     let mut some = log_in();
     assert_eq!(write_all(&mut some, "t"), [ErrorCode::None; 4]);
     assert_eq!(write_all(&mut some, "u"), [ErrorCode::TopicAuthorizationFailed; 4]);
@@ -177,7 +150,7 @@ fn certificates(dir: &Path) {
 
 #[test]
 fn cluster_nodes_authenticate_each_other_with_tls_and_sasl() {
-    let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
+    let dir = temporary();
     certificates(dir.path());
     let ports: Vec<[u16; 2]> = (0..3).map(|_| [free_port(), free_port()]).collect();
     let controllers: Vec<String> =
@@ -200,13 +173,14 @@ fn cluster_nodes_authenticate_each_other_with_tls_and_sasl() {
             controllers.join(",")
         );
         std::fs::write(&file, settings).unwrap();
-        nodes.push(start(&file));
+        nodes.push(configured(&file));
+        nodes.last_mut().unwrap().spawn().unwrap();
     }
     let boss = client_file(dir.path(), "boss", "SASL_SSL", "PLAIN", "boss");
     let at =
         ports.iter().map(|[port, _]| format!("localhost:{port}")).collect::<Vec<_>>().join(",");
     let create = ["topic", "create", "t", "--if-not-exists", "--partitions", "3", "-b", &at];
-    until("the topic is created", || admin(&create, &boss).0);
+    eventually("the topic is created", || admin(&create, &boss).0);
     let all_in_sync = || {
         let (done, lacking) = admin(
             &["cluster", "partitions", "--under-replicated", "--format", "json", "-b", &at],
@@ -214,7 +188,7 @@ fn cluster_nodes_authenticate_each_other_with_tls_and_sasl() {
         );
         done && lacking.trim() == "[]"
     };
-    until("all replicas are in sync", all_in_sync);
+    eventually("all replicas are in sync", all_in_sync);
     // ACLs and users are cluster metadata, so a change through one node applies on all nodes.
     let word = dir.path().join("word");
     std::fs::write(&word, "other-secret\n").unwrap();
@@ -224,7 +198,7 @@ fn cluster_nodes_authenticate_each_other_with_tls_and_sasl() {
     let other = client_file(dir.path(), "other", "SASL_SSL", "SCRAM-SHA-512", "other");
     for [port, _] in &ports {
         let at = format!("localhost:{port}");
-        until("this node has the ACL", || {
+        eventually("this node has the ACL", || {
             let (done, message) = admin(&["topic", "list", "-b", &at], &other);
             done && message.contains('t')
         });
@@ -242,12 +216,12 @@ fn cluster_nodes_authenticate_each_other_with_tls_and_sasl() {
 
 #[test]
 fn slow_tls_handshake_succeeds_and_bytes_after_close_notify_block_nothing() {
-    let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
+    let dir = temporary();
     certificates(dir.path());
-    let tls = format!("127.0.0.1:{}", free_port());
+    let tls = free_address();
     let listeners = format!("PLAINTEXT://127.0.0.1:0,SSL://{tls}");
     let key = format!("--ssl.keystore.location={}/node.pem", dir.path().display());
-    let broker = Broker::start(&["--listeners", &listeners, &key, "--weir.shards=1"]);
+    let broker = start_broker(&["--listeners", &listeners, &key, "--weir.shards=1"]);
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(dir.path().join("authority.pem")).unwrap()).unwrap();
     let provider = rustls::crypto::aws_lc_rs::default_provider();
@@ -276,7 +250,7 @@ fn acl(broker: &Broker, words: &str) -> (bool, String) {
 
 #[test]
 fn cluster_without_authorizer_rejects_acls() {
-    let broker = Broker::start(&["--process.roles", "broker,controller"]);
+    let broker = start_broker(&["--process.roles", "broker,controller"]);
     let (done, message) = acl(&broker, "allow User:a read --topic t");
     assert!(!done && message.contains("SECURITY_DISABLED"), "{message}");
     broker.client().create("t", 1);
@@ -284,7 +258,7 @@ fn cluster_without_authorizer_rejects_acls() {
 
 #[test]
 fn denied_topic_is_not_reachable_through_other_apis() {
-    let mut broker = Broker::start(&[
+    let mut broker = start_broker(&[
         "--authorizer.class.name=StandardAuthorizer",
         "--allow.everyone.if.no.acl.found=true",
     ]);
@@ -341,11 +315,7 @@ fn denied_topic_is_not_reachable_through_other_apis() {
 
     // Omitting the authorizer setting must not expose the topic either: the broker refuses to
     // start.
-    let _ = (broker.child.kill(), broker.child.wait());
-    let mut again =
-        weir(&["--listen", "127.0.0.1:0", "--data-dir", broker.dir.path().to_str().unwrap()]);
-    let mut again = Running(again.stderr(Stdio::piped()).spawn().unwrap());
-    until("the broker refuses to start", || again.0.try_wait().unwrap().is_some());
-    let message = std::io::read_to_string(again.0.stderr.take().unwrap()).unwrap();
+    broker.kill();
+    let message = failure_log(small_broker(&[]).log_dirs(broker.data()));
     assert!(message.contains("authorizer.class.name"), "{message}");
 }

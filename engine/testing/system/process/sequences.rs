@@ -1,9 +1,9 @@
 //! Behaviour of Apache Kafka that only shows after several requests, or with strings that are not
 //! UTF-8.
 
-use crate::common::{Broker, Client, batch, body};
+use crate::common::{BrokerExt, Client, batch, body, start_broker};
 use model::ErrorCode;
-use std::time::{Duration, Instant};
+use testkit::{eventually, free_address};
 use wire::ApiKey;
 use wire::header::{begin_request, finish_frame};
 use wire::messages::*;
@@ -40,7 +40,7 @@ fn commit(client: &mut Client, group: &str, metadata: &str) {
 
 #[test]
 fn bytes_that_are_not_utf8_become_replacement_characters() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 1);
     commit(&mut client, "group~", "note~");
@@ -82,7 +82,7 @@ fn bytes_that_are_not_utf8_become_replacement_characters() {
 
 #[test]
 fn a_group_can_be_deleted_after_its_last_offset_is_gone() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 1);
     commit(&mut client, "offset-deleted", "");
@@ -101,23 +101,22 @@ fn a_group_can_be_deleted_after_its_last_offset_is_gone() {
 #[test]
 fn a_retention_of_zero_bytes_deletes_the_active_segment() {
     let broker =
-        Broker::start(&["--log.retention.bytes", "0", "--log.retention.check.interval.ms", "100"]);
+        start_broker(&["--log.retention.bytes", "0", "--log.retention.check.interval.ms", "100"]);
     let mut client = broker.client();
     client.create("t", 1);
     assert_eq!(client.produce("t", -1, &batch(3, 10)), Some((0, 0)));
     let earliest = ListOffsetsPartition { timestamp: -2, ..Default::default() };
     let topics = vec![ListOffsetsTopic { name: "t".to_owned(), partitions: vec![earliest] }];
-    let (request, began) = (ListOffsetsRequest { topics, ..Default::default() }, Instant::now());
-    while client.call::<_, ListOffsetsResponse>(&request, 6).topics[0].partitions[0].offset != 3 {
-        assert!(began.elapsed() < Duration::from_secs(60), "the segment is not deleted");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let request = ListOffsetsRequest { topics, ..Default::default() };
+    eventually("the segment is deleted", || {
+        client.call::<_, ListOffsetsResponse>(&request, 6).topics[0].partitions[0].offset == 3
+    });
     assert_eq!(client.produce("t", -1, &batch(1, 10)), Some((0, 3)));
 }
 
 #[test]
 fn an_invalid_client_software_name_is_refused() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     for (name, version, error) in [("a-b.c", "1.0", 0), ("a b", "1", 42), ("a", "1.", 42)] {
         let request = ApiVersionsRequest {
             client_software_name: name.to_owned(),
@@ -130,10 +129,10 @@ fn an_invalid_client_software_name_is_refused() {
 
 #[test]
 fn a_controller_describes_the_dynamic_configuration() {
-    let controller = format!("127.0.0.1:{}", crate::common::free_port());
+    let controller = free_address();
     let listeners = format!("127.0.0.1:0,CONTROLLER://{controller}");
     let roles = ["--process.roles", "broker,controller", "--min.insync.replicas", "2"];
-    let _broker = Broker::start(&[&roles[..], &["--listeners", &listeners]].concat());
+    let _broker = start_broker(&[&roles[..], &["--listeners", &listeners]].concat());
     let resource = DescribeConfigsResource { resource_type: 4, ..Default::default() };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
     let response: DescribeConfigsResponse = Client::connect(&controller).call(&request, 4);
@@ -143,7 +142,7 @@ fn a_controller_describes_the_dynamic_configuration() {
 
 #[test]
 fn a_list_valued_setting_keeps_its_order_and_names_each_element_once() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 1);
     let (name, resource_name) = ("cleanup.policy".to_owned(), "t".to_owned());

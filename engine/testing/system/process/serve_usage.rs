@@ -1,11 +1,9 @@
 //! `weir serve` accepts what Kafka's operators type, explains what it refuses, and survives SIGHUP.
 
-use crate::common::free_port;
-use crate::common::logged::{Logged, WEIR, refusal, serve, temporary};
-use crate::produce_consume::until;
+use crate::common::{WEIR, refusal, serve, temporary};
 use serde_json::Value;
 use std::path::Path;
-use testkit::Command;
+use testkit::{Command, eventually, free_address};
 
 fn output(args: &[&str]) -> (Option<i32>, String) {
     let output = Command::new(WEIR).args(args).output().unwrap();
@@ -20,7 +18,7 @@ fn broker_starts_with_a_positional_config_file_and_kafkas_large_or_unlimited_val
                 connections.max.idle.ms=-1\nnum.partitions=7\n";
     std::fs::write(&file, text).unwrap();
     let args = [file.to_str().unwrap(), "--log.retention.ms", "-1"];
-    let broker = Logged::start(serve(&[], &dir.path().join("data"), &args));
+    let broker = serve(&dir.path().join("data"), &args).start();
     let (_, described) = output(&["config", "describe", "broker", "1", "-b", &broker.address]);
     for row in [["num.partitions", "7"], ["log.retention.ms", "-1"]] {
         let is_row = |line: &str| line.split_whitespace().take(2).eq(row);
@@ -56,7 +54,7 @@ fn starting_on_a_kafka_log_dir_fails_with_a_pointer_to_the_migration_guide() {
     for name in ["cleaner-offset-checkpoint", "meta.properties"] {
         std::fs::write(dir.path().join(name), "").unwrap();
     }
-    let message = refusal(serve(&[], dir.path(), &["--weir.log.level", "error"]), dir.path());
+    let message = refusal(serve(dir.path(), &["--weir.log.level", "error"]), dir.path());
     let guide = message.split(' ').find(|word| word.ends_with(".md")).expect(&message);
     assert!(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(guide).exists(), "{message}");
 }
@@ -65,11 +63,10 @@ fn starting_on_a_kafka_log_dir_fails_with_a_pointer_to_the_migration_guide() {
 fn with_the_json_format_warnings_and_errors_at_startup_are_json() {
     let dir = temporary();
     let json = ["--weir.log.format", "json", "--override"];
-    let started =
-        Logged::start(serve(&[], dir.path(), &[&json[..], &["num.io.thread=1"]].concat()));
-    let invalid = &mut serve(&[], dir.path(), &[&json[..], &["node.id=x"]].concat());
-    let (_, refused) = Logged::try_start(invalid).err().unwrap();
-    let (_, in_use) = Logged::try_start(&mut serve(&[], dir.path(), &json[..2])).err().unwrap();
+    let mut started = serve(dir.path(), &[&json[..], &["num.io.thread=1"]].concat()).start();
+    let invalid = serve(dir.path(), &[&json[..], &["node.id=x"]].concat());
+    let refused = invalid.try_start().unwrap_err().log;
+    let in_use = serve(dir.path(), &json[..2]).try_start().unwrap_err().log;
     for (log, expected) in
         [(started.stop(), "num.io.thread"), (refused, "node.id"), (in_use, "in use")]
     {
@@ -91,19 +88,25 @@ fn sighup_reloads_the_keystore_and_the_broker_keeps_running() {
     renew();
     let client = format!("security.protocol=SSL\nssl.truststore.location={}", at("trusted.pem"));
     std::fs::write(at("client"), client).unwrap();
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     let listeners = format!("listeners=SSL://{address}");
     let args = ["--override", &listeners, "--ssl.keystore.location", &at("node.pem")];
-    let broker = Logged::start(serve(&[], &dir.path().join("data"), &args));
+    let mut broker = serve(&dir.path().join("data"), &args).start();
     let connects = || output(&["topic", "list", "-b", &address, "--command-config", &at("client")]);
     // The periodic check can find a change before the signal arrives, so the change is repeated.
     let hang_up_after = |change: &dyn Fn(), outcome: &str| {
         let signals = || broker.log().matches("Received SIGHUP").count();
-        until(outcome, || {
-            let (before, pid) = (signals(), broker.child.id().to_string());
+        eventually(outcome, || {
+            let (before, pid) = (signals(), broker.pid());
             change();
-            assert!(Command::new("kill").args(["-HUP", &pid]).status().unwrap().success());
-            until("the signal is handled", || signals() > before);
+            assert!(
+                Command::new("sh")
+                    .args(["-c", &format!("kill -s HUP {pid}")])
+                    .status()
+                    .unwrap()
+                    .success()
+            );
+            eventually("the signal is handled", || signals() > before);
             broker
                 .log()
                 .lines()
@@ -113,7 +116,7 @@ fn sighup_reloads_the_keystore_and_the_broker_keeps_running() {
         });
     };
     hang_up_after(&renew, "reloaded=SSL");
-    until("the new certificate is served", || connects().0 == Some(0));
+    eventually("the new certificate is served", || connects().0 == Some(0));
     hang_up_after(&|| std::fs::write(at("node.pem"), "not a keystore").unwrap(), "failed=SSL");
     assert_eq!(connects().0, Some(0), "the previous keystore stays in use");
     broker.stop();

@@ -3,14 +3,16 @@
 
 // The test client waits on the real clock.
 
-use crate::common::{Broker, Client, batch, fetch_all, is_single_node_cluster, weir};
+use crate::common::{
+    BrokerExt, Client, batch, failure_log, fetch_all, is_single_node_cluster, small_broker,
+    start_broker,
+};
 use model::ErrorCode;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::path::Path;
-use std::process::Stdio;
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
+use testkit::{eventually, free_address};
 use wire::messages::{
     AclCreation, CreateAclsRequest, CreateAclsResponse, DeleteRecordsPartition,
     DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic, DeleteTopicState,
@@ -19,15 +21,6 @@ use wire::messages::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
     OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
 };
-
-/// Polls a condition for up to a minute, and panics if it never holds.
-fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let limit = Instant::now() + Duration::from_secs(60);
-    while !condition() {
-        assert!(Instant::now() < limit, "{what}: not within a minute");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
 
 fn both(client: &mut Client) -> [(BTreeMap<i64, u32>, ErrorCode); 2] {
     [0, 1].map(|partition| fetch_all(client, partition, 0))
@@ -68,11 +61,6 @@ fn committed(client: &mut Client) -> Option<i64> {
     (response.error_code == 0).then(|| response.topics[0].partitions[0].committed_offset).flatten()
 }
 
-/// Returns a free port on 127.0.0.6. On 127.0.0.1, another test's broker could take the port first.
-fn free_address() -> String {
-    TcpListener::bind("127.0.0.6:0").unwrap().local_addr().unwrap().to_string()
-}
-
 /// Whether the metrics at this address report a nonzero shadow lag.
 fn lags(metrics: &str) -> bool {
     let (mut stream, mut text) = (TcpStream::connect(metrics).unwrap(), String::new());
@@ -81,17 +69,9 @@ fn lags(metrics: &str) -> bool {
     text.lines().find_map(|line| line.strip_prefix("weir_shadow_lag_records ")).unwrap() != "0"
 }
 
-/// Starts a broker that must fail, and returns its stderr.
-fn startup_error(dir: &Path, args: &[&str]) -> String {
-    let args = [&["--data-dir", dir.to_str().unwrap(), "--listen", "127.0.0.1:0"], args].concat();
-    let output = weir(&args).stdout(Stdio::null()).output().unwrap();
-    assert!(!output.status.success(), "the start must fail");
-    String::from_utf8(output.stderr).unwrap()
-}
-
 #[test]
 fn shadow_mirrors_batches_at_same_offsets_and_can_be_promoted() {
-    let mut source = Broker::start(&["--weir.shards", "2"]);
+    let mut source = start_broker(&["--weir.shards", "2"]);
     // Restart the source, so that its leader epochs exceed those that the shadow's own restarts
     // would produce.
     (0..5).for_each(|_| source.kill_and_restart());
@@ -100,10 +80,10 @@ fn shadow_mirrors_batches_at_same_offsets_and_can_be_promoted() {
     for records in 1..20 {
         there.produce("t", -1, &batch(records, 300)).unwrap();
     }
-    until("a commit", || commit(&mut there, 7) == 0);
-    let mut shadow = Broker::start(&["--weir.shadow.of", &source.address, "--weir.shards", "3"]);
+    eventually("a commit", || commit(&mut there, 7) == 0);
+    let mut shadow = start_broker(&["--weir.shadow.of", &source.address, "--weir.shards", "3"]);
     let is_copied = |there: &mut Client, here: &mut Client| both(there) == both(here);
-    until("the first copy", || is_copied(&mut there, &mut shadow.client()));
+    eventually("the first copy", || is_copied(&mut there, &mut shadow.client()));
     assert_eq!(fetch_all(&mut there, 0, 0).0.len(), 19);
 
     // Kill the shadow while it is mirroring and more records are being produced.
@@ -113,20 +93,20 @@ fn shadow_mirrors_batches_at_same_offsets_and_can_be_promoted() {
             shadow.kill_and_restart();
         }
     }
-    until("the rest", || is_copied(&mut there, &mut shadow.client()));
+    eventually("the rest", || is_copied(&mut there, &mut shadow.client()));
 
     // The shadow applies DeleteRecords from the source, but keeps a topic that the source deletes.
     let partition = DeleteRecordsPartition { partition_index: 0, offset: 100 };
     let topics_with =
         vec![DeleteRecordsTopic { name: "t".to_owned(), partitions: vec![partition] }];
-    let request = DeleteRecordsRequest { topics: topics_with, timeout_ms: 1000 };
+    let request = DeleteRecordsRequest { topics: topics_with, timeout_ms: 60_000 };
     let deleted: DeleteRecordsResponse = there.call(&request, 2);
     assert_eq!(deleted.topics[0].partitions[0].error_code, 0);
     there.produce("t", 1, &batch(1, 10)).unwrap();
     let begins = |client: &mut Client| fetch_all(client, 0, 0).1 == ErrorCode::OffsetOutOfRange;
-    until("the deletion", || begins(&mut shadow.client()));
+    eventually("the deletion", || begins(&mut shadow.client()));
     there.create("gone", 1);
-    until("another topic", || topics(&mut shadow.client()).contains(&"gone".to_owned()));
+    eventually("another topic", || topics(&mut shadow.client()).contains(&"gone".to_owned()));
     let state = DeleteTopicState { name: Some("gone".to_owned()), ..Default::default() };
     let request = DeleteTopicsRequest { topics: vec![state], ..Default::default() };
     let deleted: DeleteTopicsResponse = there.call(&request, 6);
@@ -136,26 +116,24 @@ fn shadow_mirrors_batches_at_same_offsets_and_can_be_promoted() {
     let refused = ErrorCode::PolicyViolation.code();
     assert_eq!(shadow.client().produce("t", 1, &batch(1, 10)), Some((refused, -1)));
     let last = fetch_all(&mut there, 0, 100);
-    until("the last record", || fetch_all(&mut shadow.client(), 0, 100) == last);
-    let _ = (shadow.child.kill(), shadow.child.wait());
-    let dir = shadow.dir.path().to_owned();
-    let why = startup_error(&dir, &[]);
+    eventually("the last record", || fetch_all(&mut shadow.client(), 0, 100) == last);
+    shadow.kill();
+    let dir = shadow.data().to_owned();
+    let why = failure_log(small_broker(&[]).log_dirs(&dir));
     assert!(why.contains("is a shadow of cluster") && why.contains("copy-of"), "{why}");
     drop(source);
 
     // After the source is lost, the promoted shadow has the source's records and committed offsets.
     std::fs::remove_file(dir.join("copy-of")).unwrap();
-    let why = startup_error(&dir, &["--weir.shadow.of", "127.0.0.1:1", "--weir.shards", "0"]);
+    let why = failure_log(
+        small_broker(&["--weir.shadow.of", "127.0.0.1:1", "--weir.shards", "0"]).log_dirs(&dir),
+    );
     assert!(why.contains("topics of its own"), "{why}");
-    let args = ["--data-dir", dir.to_str().unwrap(), "--listen", "127.0.0.1:0"];
-    let mut alone = weir(&args).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-    let mut line = String::new();
-    let output = alone.stdout.take().unwrap();
-    std::io::BufRead::read_line(&mut std::io::BufReader::new(output), &mut line).unwrap();
-    let mut client = Client::connect(line.trim().strip_prefix("listening on ").unwrap());
+    let alone = small_broker(&[]).log_dirs(&dir).start();
+    let mut client = alone.client();
     assert_eq!(fetch_all(&mut client, 0, 100), last);
     assert!(topics(&mut client).contains(&"gone".to_owned()));
-    until("the committed offset", || committed(&mut client) == Some(7));
+    eventually("the committed offset", || committed(&mut client) == Some(7));
     // Metadata reports the promoted broker's current leader epoch, which is higher than any
     // mirrored epoch.
     let request = MetadataRequest { topics: None, ..Default::default() };
@@ -175,12 +153,13 @@ fn shadow_mirrors_batches_at_same_offsets_and_can_be_promoted() {
     let end = *last.0.last_key_value().unwrap().0;
     let (error, base) = client.produce("t", -1, &batch(2, 10)).unwrap();
     assert_eq!((error, base), (0, end + 1));
-    let _ = (alone.kill(), alone.wait());
 }
 
 #[test]
 fn shadow_ignores_different_cluster_at_source_address() {
-    let source = Broker::start(&[]);
+    let controller = if is_single_node_cluster() { ",CONTROLLER://127.0.0.1:0" } else { "" };
+    let listeners = ["--listeners", &format!("{}{controller}", free_address())];
+    let source = start_broker(&listeners);
     let mut there = source.client();
     there.create("t", 2);
     (0..20).for_each(|_| assert_eq!(there.produce("t", -1, &batch(3, 100)).unwrap().0, 0));
@@ -188,18 +167,18 @@ fn shadow_ignores_different_cluster_at_source_address() {
     let metrics = free_address();
     let of =
         ["--weir.shadow.of", &address, "--weir.shards", "2", "--weir.metrics.listen", &metrics];
-    let mut shadow = Broker::start(&of);
-    until("the copy", || both(&mut shadow.client()) == all && !lags(&metrics));
+    let mut shadow = start_broker(&of);
+    eventually("the copy", || both(&mut shadow.client()) == all && !lags(&metrics));
     let before = topics(&mut shadow.client());
     // Pause the shadow until the new cluster has a topic with the same name and leader epoch.
-    runtime::process::pause(shadow.child.id());
+    runtime::process::pause(shadow.pid());
     drop((there, source));
-    let controller = if is_single_node_cluster() { ",CONTROLLER://127.0.0.1:0" } else { "" };
-    let stranger = Broker::start(&["--listeners", &format!("{address}{controller}")]);
+    let stranger = start_broker(&listeners);
     let mut there = stranger.client();
     there.create("t", 2);
     assert_eq!(there.produce("t", -1, &batch(3, 100)).unwrap().0, 0);
-    runtime::process::resume(shadow.child.id());
+    runtime::process::resume(shadow.pid());
+    eventually("the shadow reports a lag", || lags(&metrics));
     // The shadow polls its source at least every five seconds.
     std::thread::sleep(Duration::from_secs(6));
     assert_eq!(topics(&mut shadow.client()), before);
@@ -219,36 +198,36 @@ fn shadow_lag_is_nonzero_while_mirroring_is_impaired() {
     const READ: i8 = 3;
     let authorizer =
         ["--authorizer.class.name=StandardAuthorizer", "--allow.everyone.if.no.acl.found=true"];
-    let source = Broker::start(&authorizer);
+    let source = start_broker(&authorizer);
     let mut there = source.client();
     there.create("t", 2);
     assert_eq!(there.produce("t", -1, &batch(3, 100)).unwrap().0, 0);
-    let (metrics, disks) = (free_address(), source.dir.path().join("of-shadow"));
+    let (metrics, disks) = (free_address(), source.home().join("of-shadow"));
     let dirs = format!("--override=log.dirs={0}/1,{0}/2", disks.display());
     let of = format!("--weir.shadow.of={}", source.address);
     let flags = [&of, &dirs, "--weir.shards=2", "--weir.metrics.listen", &metrics];
-    let mut shadow = Broker::start(&[&flags[..], &authorizer].concat());
-    until("the copy", || !lags(&metrics));
+    let mut shadow = start_broker(&[&flags[..], &authorizer].concat());
+    eventually("the copy", || !lags(&metrics));
 
     // The source stops responding, but its connections stay open.
     let silent_at = Instant::now();
-    runtime::process::pause(source.child.id());
-    until("silence", || lags(&metrics));
+    runtime::process::pause(source.pid());
+    eventually("silence", || lags(&metrics));
     assert!(silent_at.elapsed() < Duration::from_secs(25), "lag shows before the 30 s timeout");
-    runtime::process::resume(source.child.id());
-    until("an answer", || !lags(&metrics));
+    runtime::process::resume(source.pid());
+    eventually("an answer", || !lags(&metrics));
 
     // One of the shadow's log directories is missing.
-    let _ = (shadow.child.kill(), shadow.child.wait());
+    shadow.kill();
     std::fs::rename(disks.join("2"), disks.join("away")).unwrap();
     shadow.kill_and_restart();
     std::thread::sleep(Duration::from_secs(2));
     assert!(lags(&metrics));
-    let _ = (shadow.child.kill(), shadow.child.wait());
+    shadow.kill();
     let _ = std::fs::remove_dir_all(disks.join("2"));
     std::fs::rename(disks.join("away"), disks.join("2")).unwrap();
     shadow.kill_and_restart();
-    until("both disks", || !lags(&metrics));
+    eventually("both disks", || !lags(&metrics));
 
     // The shadow may describe the topic but not read it.
     let rule = |(permission_type, operation)| AclCreation {
@@ -263,5 +242,5 @@ fn shadow_lag_is_nonzero_while_mirroring_is_impaired() {
     let creations = [(ALLOW, ALL), (DENY, READ)].map(rule).to_vec();
     let created: CreateAclsResponse = there.call(&CreateAclsRequest { creations }, 3);
     assert!(created.results.iter().all(|result| result.error_code == 0));
-    until("a refusal", || lags(&metrics));
+    eventually("a refusal", || lags(&metrics));
 }

@@ -4,9 +4,10 @@
 use crate::common::sharer::{
     ShareConsumer, acknowledgement, acquired, set_group_config, set_topic_config,
 };
-use crate::common::{Broker, Client, batch, visit_all};
+use crate::common::{BrokerExt, Client, batch, start_broker, visit_all};
 use model::{BatchBuilder, Compression, ErrorCode};
 use std::time::{Duration, Instant};
+use testkit::{Broker, eventually};
 use wire::fetch::FetchPosition;
 use wire::messages::*;
 
@@ -18,7 +19,7 @@ const RENEW: i8 = 4;
 /// Starts a broker with ten records in topic `t`, and sets group `g` to start at the earliest
 /// offset.
 fn broker_with_ten_records(args: &[&str]) -> Broker {
-    let broker = Broker::start(args);
+    let broker = start_broker(args);
     let mut client = broker.client();
     client.create("t", 1);
     assert_eq!(client.produce("t", -1, &batch(10, 10)).unwrap().0, 0);
@@ -66,17 +67,12 @@ fn records_of_disconnected_member_are_redelivered() {
     // Leave a response unread, so that the connection is reset instead of closed cleanly.
     let refused = first.client.produce_frame("t", 1, &[(9, &batch(1, 10))]);
     first.client.send(&refused);
-    std::thread::sleep(Duration::from_millis(300));
+    first.client.stream.peek(&mut [0]).unwrap();
     drop(first);
-    let until = Instant::now() + Duration::from_secs(10);
-    loop {
-        let found = second.fetch(vec![]).0;
-        if !found.is_empty() {
-            assert_eq!(found, [acquired(0, 9, 2)]);
-            break;
-        }
-        assert!(Instant::now() < until, "the lock outlives its connection");
-    }
+    let found = eventually("the lock ends with its connection", || {
+        Some(second.fetch(vec![]).0).filter(|found| !found.is_empty())
+    });
+    assert_eq!(found, [acquired(0, 9, 2)]);
 }
 
 #[test]
@@ -105,7 +101,7 @@ fn locks_expire_unless_renewed_and_delivery_limit_applies() {
 /// including records produced before the first fetch.
 #[test]
 fn added_partition_is_consumed_from_first_record() {
-    let broker = Broker::start(&["--group.share.heartbeat.interval.ms", "100"]);
+    let broker = start_broker(&["--group.share.heartbeat.interval.ms", "100"]);
     let mut client = broker.client();
     client.create("t", 1);
     assert_eq!(client.produce("t", -1, &batch(10, 10)).unwrap().0, 0);
@@ -119,29 +115,21 @@ fn added_partition_is_consumed_from_first_record() {
     let frame = client.produce_frame("t", -1, &[(1, &records)]);
     client.send(&frame);
     assert_eq!(client.read_produce_response().unwrap()[0].1, 0);
-    let until = Instant::now() + Duration::from_secs(10);
-    while sharer.heartbeat() < 2 {
-        assert!(Instant::now() < until, "the new partition was not assigned");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    eventually("the new partition is assigned", || sharer.heartbeat() >= 2);
     sharer.partition = 1;
     assert_eq!(sharer.fetch(vec![]).0, [acquired(0, 4, 1)]);
 }
 
 /// Waits until group `g` has the expected start offset and lag.
 fn wait_for_start_and_lag(client: &mut Client, expected: (i64, i64)) {
-    let until = Instant::now() + Duration::from_secs(20);
-    loop {
+    eventually(&format!("the start offset and the lag are {expected:?}"), || {
         let group = ShareOffsetsGroup { group_id: "g".to_owned(), topics: None };
         let request = DescribeShareGroupOffsetsRequest { groups: vec![group], with_counts: false };
         let response: DescribeShareGroupOffsetsResponse = client.call(&request, 1);
         let partition = &response.groups[0].topics[0].partitions[0];
-        if (partition.start_offset, partition.lag) == expected {
-            return;
-        }
-        assert!(Instant::now() < until, "{partition:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        let found = (partition.start_offset, partition.lag);
+        (found == expected).then_some(()).ok_or(found)
+    });
 }
 
 /// Returns the value and the `name=value` headers of each record in the dead letter queue.
@@ -307,7 +295,7 @@ fn invalid_share_requests_are_rejected_without_effect() {
 
 #[test]
 fn released_record_removed_by_compaction_does_not_block_group() {
-    let broker = Broker::start(&["--log.cleaner.backoff.ms", "50"]);
+    let broker = start_broker(&["--log.cleaner.backoff.ms", "50"]);
     let mut client = broker.client();
     client.create("t", 1);
     assert_eq!(set_group_config(&mut client, "g", "share.auto.offset.reset", "earliest"), 0);
@@ -326,7 +314,7 @@ fn released_record_removed_by_compaction_does_not_block_group() {
     {
         assert_eq!(set_topic_config(&mut client, "t", name, value), 0);
     }
-    let (until, mut last) = (Instant::now() + Duration::from_secs(30), 0);
+    let mut last = 0;
     let has_first = |client: &mut Client| {
         let mut has = false;
         visit_all(client, "t", FetchPosition { partition: 0, offset: 0 }, |batch, _| {
@@ -334,21 +322,19 @@ fn released_record_removed_by_compaction_does_not_block_group() {
         });
         has
     };
-    while has_first(&mut client) {
-        assert!(Instant::now() < until, "the first record was not compacted");
+    eventually("the first record is compacted", || {
         last = write(&mut client);
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        !has_first(&mut client)
+    });
     let mut second = ShareConsumer::join(broker.client(), "g", "b", "t");
     let mut done = Vec::new();
-    while done.last().is_none_or(|one: &AcknowledgementBatch| one.last_offset < last) {
-        assert!(Instant::now() < until, "{done:?}");
-        let given = second.fetch(done).0;
-        done = given
-            .iter()
-            .map(|one| acknowledgement(one.first_offset, one.last_offset, ACCEPT))
-            .collect();
-    }
+    eventually("the last record is delivered", || {
+        let given = second.fetch(std::mem::take(&mut done)).0;
+        done.extend(
+            given.iter().map(|one| acknowledgement(one.first_offset, one.last_offset, ACCEPT)),
+        );
+        given.last().is_some_and(|one| one.last_offset >= last)
+    });
     assert_eq!(second.fetch(done), (vec![], 0));
     wait_for_start_and_lag(&mut client, (last + 1, 0));
 }
@@ -370,7 +356,7 @@ fn partition_removed_from_a_share_session_accepts_final_acks_and_acquires_nothin
 
 #[test]
 fn offset_reset_by_duration_selects_start_offset() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 1);
     for hours in [3, 1] {

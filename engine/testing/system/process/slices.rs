@@ -1,7 +1,7 @@
 //! Checks that work whose size a client controls is split into time slices. After each workload,
 //! the tests read the number of long event loop turns from the broker's watchdog metrics.
 
-use crate::common::{Broker, Client, retry_up_to_three_times};
+use crate::common::{BrokerExt, Client, retry_up_to_three_times, start_broker};
 use model::{BatchBuilder, Compression, Producer, ProducerId};
 use runtime::random::Random;
 use std::collections::BTreeMap;
@@ -9,6 +9,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
+use testkit::{HANG_TIMEOUT, eventually, free_address};
 use wire::api_key::APIS;
 use wire::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
@@ -41,10 +42,6 @@ fn turns_over(metrics: &str, length_ms: u64) -> u64 {
     let name = format!("weir_long_turns_total{{over_ms=\"{length_ms}\"}} ");
     let line = text.lines().find_map(|line| line.strip_prefix(&name)).unwrap();
     line.parse().unwrap()
-}
-
-fn free_address() -> String {
-    std::net::TcpListener::bind("127.0.0.3:0").unwrap().local_addr().unwrap().to_string()
 }
 
 fn create(client: &mut Client, name: &str, partitions: i32, configs: &[(&str, &str)]) {
@@ -96,7 +93,7 @@ fn assert_no_long_turn(metrics: &str, what: &str, mut work: impl FnMut(usize)) {
 #[test]
 fn expensive_requests_do_not_monopolize_shard() {
     let metrics = free_address();
-    let broker = Broker::start(&[
+    let broker = start_broker(&[
         "--weir.metrics.listen",
         &metrics,
         "--weir.shards",
@@ -107,7 +104,6 @@ fn expensive_requests_do_not_monopolize_shard() {
         "20000000",
     ]);
     let mut client = broker.client();
-    client.stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     create(&mut client, "plain", 8, &[]);
     create(&mut client, "packed", 8, &[("compression.type", "gzip")]);
     let often = [("cleanup.policy", "compact"), ("segment.bytes", "8388608")];
@@ -144,8 +140,8 @@ fn expensive_requests_do_not_monopolize_shard() {
         });
     }
     assert_no_long_turn(&metrics, "unpacked and compacted", |_| {
-        let until = Instant::now() + Duration::from_secs(60);
-        let partitions = broker.dir.path().join("partitions");
+        let until = Instant::now() + HANG_TIMEOUT;
+        let partitions = broker.data().join("partitions");
         // The cleaner checkpoint of each log.
         let cleaned = || -> BTreeMap<PathBuf, Vec<u8>> {
             let dirs = std::fs::read_dir(&partitions).unwrap().flatten();
@@ -182,9 +178,8 @@ fn names(count: usize) -> impl Iterator<Item = String> {
 fn requests_with_many_entries_are_time_sliced() {
     let metrics = free_address();
     let args = ["--weir.metrics.listen", &metrics, "--weir.shards", "2"];
-    let broker = Broker::start(&[&args[..], &["--auto.create.topics.enable", "false"]].concat());
+    let broker = start_broker(&[&args[..], &["--auto.create.topics.enable", "false"]].concat());
     let mut client = broker.client();
-    client.stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     client.create("t", 10);
     let many = 80_000;
     assert_no_long_turn(&metrics, "Metadata", |_| {
@@ -278,9 +273,8 @@ fn requests_for_many_unknown_topics_are_time_sliced() {
     }
     let metrics = free_address();
     let args = ["--weir.metrics.listen", &metrics, "--weir.shards", "2"];
-    let broker = Broker::start(&[&args[..], &["--auto.create.topics.enable", "false"]].concat());
+    let broker = start_broker(&[&args[..], &["--auto.create.topics.enable", "false"]].concat());
     let client = &mut broker.client();
-    client.stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     client.create("t", 10);
     let many = || names(80_000);
     let (group_id, metrics) = ("g".to_owned(), metrics.as_str());
@@ -322,9 +316,8 @@ fn requests_for_many_unknown_topics_are_time_sliced() {
 
 #[test]
 fn small_batch_does_not_overtake_slow_batch_on_same_connection() {
-    let broker = Broker::start(&["--weir.shards", "2", "--message.max.bytes", "20000000"]);
+    let broker = start_broker(&["--weir.shards", "2", "--message.max.bytes", "20000000"]);
     let mut client = broker.client();
-    client.stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     create(&mut client, "packed", 4, &[("compression.type", "lz4")]);
     let producer = Producer { id: ProducerId(77), epoch: 0 };
     let (mut sequence, mut sent) = (0, Vec::new());
@@ -354,7 +347,7 @@ fn small_batch_does_not_overtake_slow_batch_on_same_connection() {
 
 #[test]
 fn acks_0_batches_are_stored_after_client_disconnects() {
-    let broker = Broker::start(&["--weir.shards", "2", "--message.max.bytes", "20000000"]);
+    let broker = start_broker(&["--weir.shards", "2", "--message.max.bytes", "20000000"]);
     let mut client = broker.client();
     create(&mut client, "packed", 4, &[("compression.type", "gzip")]);
     let batch = many_records(Compression::Zstd, 150_000);
@@ -373,16 +366,11 @@ fn acks_0_batches_are_stored_after_client_disconnects() {
     let topic =
         ListOffsetsTopic { name: "packed".to_owned(), partitions: (0..4).map(partition).collect() };
     let request = ListOffsetsRequest { topics: vec![topic], ..Default::default() };
-    let until = Instant::now() + Duration::from_secs(60);
-    loop {
+    eventually("all batches are stored", || {
         let response: ListOffsetsResponse = client.call(&request, 5);
         let ends: Vec<i64> = response.topics[0].partitions.iter().map(|p| p.offset).collect();
-        if ends == [450_000; 4] {
-            break;
-        }
-        assert!(Instant::now() < until, "only {ends:?}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        (ends == [450_000; 4]).then_some(()).ok_or(ends)
+    });
 }
 
 /// Generates a random body that resembles a request. Small numbers pass for counts, lengths and
@@ -406,10 +394,10 @@ fn nearly_a_request(random: &mut Random) -> Vec<u8> {
 #[test]
 fn random_bodies_to_any_api_use_little_time_and_memory() {
     let metrics = free_address();
-    let broker = Broker::start(&["--weir.shards", "1", "--weir.metrics.listen", &metrics]);
+    let broker = start_broker(&["--weir.shards", "1", "--weir.metrics.listen", &metrics]);
     let mut innocent = broker.client();
     create(&mut innocent, "t", 3, &[]);
-    let resident = || runtime::process::usage(broker.child.id()).unwrap().resident_peak_bytes;
+    let resident = || runtime::process::usage(broker.pid()).unwrap().resident_peak_bytes;
     let before = resident();
     // Set `WEIR_SEED` to try another seed.
     let seed = std::env::var("WEIR_SEED").map_or(1, |seed| seed.parse().unwrap());

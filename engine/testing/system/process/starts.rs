@@ -2,101 +2,38 @@
 //! or stale journals and catalogs. A partition with acknowledged data is never recreated empty, and
 //! an offline partition is not served until it is repaired.
 
-use crate::common::{Client, Mounted, batch, fetch_all};
+use crate::common::{
+    BrokerExt, Client, Mounted, batch, default_broker, failure_log, fetch_all, temporary,
+};
 use model::ErrorCode;
 use runtime::fs::TemporaryDir;
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
-use testkit::Command;
+use std::time::Duration;
+use testkit::{Broker, Command, eventually};
 use wire::messages::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
     DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
 };
 
-struct Broker {
-    child: Child,
-    address: String,
+fn broker_on(dirs: &str, shards: &str) -> Broker {
+    let sizes = ["--weir.tail.cache.bytes", "4194304", "--weir.journal.bytes", "25165824"];
+    default_broker(&sizes).log_dirs(dirs).args(["--weir.shards", shards])
 }
 
-impl Broker {
-    fn try_start(dirs: &str, log: &Path, shards: &str) -> Option<Self> {
-        let stderr = std::fs::File::options().create(true).append(true).open(log).unwrap();
-        let mut child = Command::new(env!("CARGO_BIN_EXE_weir"))
-            .args(["serve", "--log.dirs", dirs, "--listeners", "127.0.0.1:0"])
-            .args(["--weir.tail.cache.bytes", "4194304", "--weir.journal.bytes", "25165824"])
-            .args(["--weir.shards", shards])
-            .stdout(Stdio::piped())
-            .stderr(stderr)
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let Some(address) = line.trim().strip_prefix("listening on ").map(str::to_owned) else {
-            let _ = child.wait();
-            return None;
-        };
-        Some(Self { child, address })
-    }
-
-    fn start(dirs: &str, log: &Path) -> Self {
-        let reported = || std::fs::read_to_string(log).unwrap_or_default();
-        Self::try_start(dirs, log, "1")
-            .unwrap_or_else(|| panic!("the broker starts: {}", reported()))
-    }
-
-    fn client(&self) -> Client {
-        Client::connect(&self.address)
-    }
-
-    fn stop(mut self) {
-        runtime::process::terminate(self.child.id());
-        assert!(self.child.wait().unwrap().success(), "the broker stops cleanly");
-    }
-
-    fn resident_kb(&self) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
-        line.split_whitespace().next().unwrap().parse().unwrap()
-    }
+fn start(dirs: &str) -> Broker {
+    broker_on(dirs, "1").start()
 }
 
-impl Drop for Broker {
-    /// Kills the broker process with SIGKILL and waits for it to exit.
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+fn resident_kb(broker: &Broker) -> u64 {
+    runtime::process::usage(broker.pid()).unwrap().resident_bytes / 1024
 }
 
-/// A temporary directory for data directories and the broker's log file.
-struct TestDir {
-    dir: TemporaryDir,
-    log: PathBuf,
-}
-
-impl TestDir {
-    fn new(name: &str) -> Self {
-        let dir = TemporaryDir::new(&std::env::temp_dir(), name).unwrap();
-        let log = dir.path().join("log.txt");
-        Self { dir, log }
-    }
-
-    fn data(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
-    }
-
-    fn dirs(&self, names: &[&str]) -> String {
-        let paths: Vec<_> =
-            names.iter().map(|name| self.data(name).display().to_string()).collect();
-        paths.join(",")
-    }
-
-    fn log_text(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap_or_default()
-    }
+/// The value of `log.dirs` for these directories under `place`.
+fn log_dirs(place: &TemporaryDir, names: &[&str]) -> String {
+    let paths = names.iter().map(|name| place.path().join(name).display().to_string());
+    paths.collect::<Vec<_>>().join(",")
 }
 
 fn segments(data: &Path) -> Vec<PathBuf> {
@@ -134,7 +71,7 @@ fn delete_records(client: &mut Client, topic: &str, partitions: i32) -> Vec<(i16
     let partition = |index| DeleteRecordsPartition { partition_index: index, offset: -1 };
     let partitions = (0..partitions).map(partition).collect();
     let topic = DeleteRecordsTopic { name: topic.to_owned(), partitions };
-    let request = DeleteRecordsRequest { topics: vec![topic], timeout_ms: 5000 };
+    let request = DeleteRecordsRequest { topics: vec![topic], timeout_ms: 60_000 };
     let response: DeleteRecordsResponse = client.call(&request, 2);
     response.topics[0].partitions.iter().map(|p| (p.error_code, p.low_watermark)).collect()
 }
@@ -158,15 +95,15 @@ const STORAGE_ERROR: i16 = 56;
 
 #[test]
 fn partition_in_missing_log_dir_stays_offline_when_topics_change() {
-    let place = TestDir::new("weir-missing");
-    let (first, both) = (place.dirs(&["a"]), place.dirs(&["a", "b"]));
+    let place = temporary();
+    let (first, both) = (log_dirs(&place, &["a"]), log_dirs(&place, &["a", "b"]));
     let bytes = batch(2, 100);
-    let broker = Broker::start(&both, &place.log);
+    let mut broker = start(&both);
     let mut client = broker.client();
     client.create("t", 4);
     assert_eq!(produce_all(&mut client, "t", 4, &bytes), [(0, 0); 4]);
     broker.stop();
-    let broker = Broker::start(&first, &place.log);
+    let mut broker = start(&first);
     let mut client = broker.client();
     let before = produce_all(&mut client, "t", 4, &bytes);
     assert_eq!(before.iter().filter(|(error, _)| *error == STORAGE_ERROR).count(), 2, "{before:?}");
@@ -176,7 +113,7 @@ fn partition_in_missing_log_dir_stays_offline_when_topics_change() {
         assert_eq!(before.0, after.0, "refused or served as before: {after:?}");
     }
     broker.stop();
-    let broker = Broker::start(&both, &place.log);
+    let broker = start(&both);
     let ends: Vec<i64> = produce_all(&mut broker.client(), "t", 4, &bytes)
         .into_iter()
         .map(|(_, base)| base)
@@ -187,9 +124,9 @@ fn partition_in_missing_log_dir_stays_offline_when_topics_change() {
 
 #[test]
 fn partition_with_corrupt_journal_entry_is_not_overwritten() {
-    let place = TestDir::new("weir-rot");
-    let (data, dirs) = (place.data("d"), place.dirs(&["d"]));
-    let broker = Broker::start(&dirs, &place.log);
+    let place = temporary();
+    let (data, dirs) = (place.path().join("d"), log_dirs(&place, &["d"]));
+    let broker = start(&dirs);
     let mut client = broker.client();
     client.create("t", 1);
     for _ in 0..20 {
@@ -207,7 +144,7 @@ fn partition_with_corrupt_journal_entry_is_not_overwritten() {
     flip(&journal, bytes.windows(200).position(is_value).unwrap());
     let segment = segments(&data).pop().unwrap();
     let whole = std::fs::read(&segment).unwrap();
-    let broker = Broker::start(&dirs, &place.log);
+    let mut broker = start(&dirs);
     let mut client = broker.client();
     assert_eq!(client.produce("t", -1, &small).unwrap().0, STORAGE_ERROR);
     client.create("other", 1);
@@ -224,15 +161,12 @@ fn partition_with_corrupt_journal_entry_is_not_overwritten() {
 }
 
 #[test]
+#[ignore = "needs root to mount a tmpfs: cargo xtask check"]
 fn start_on_full_disk_keeps_journaled_batches() {
     for left in [0, 20 * 1024] {
-        let Some(disk) = Mounted::tmpfs(64 << 20) else {
-            println!("skipped: no tmpfs may be mounted here");
-            return;
-        };
-        let place = TestDir::new("weir-full-start");
+        let disk = Mounted::tmpfs(64 << 20);
         let dirs = disk.0.path().join("data").display().to_string();
-        let broker = Broker::start(&dirs, &place.log);
+        let broker = start(&dirs);
         let mut client = broker.client();
         client.create("t", 1);
         client.create("gone", 1);
@@ -240,34 +174,29 @@ fn start_on_full_disk_keeps_journaled_batches() {
         assert_eq!(client.produce("gone", -1, &batch(1, 900_000)), Some((0, 0)));
         let ballast = fill(disk.0.path(), left);
         drop(broker);
-        let broker = Broker::start(&dirs, &place.log);
+        let mut broker = start(&dirs);
         let mut client = broker.client();
         let (found, error) = fetch_all(&mut client, 0, 0);
-        assert_eq!((found.len(), error), (1, ErrorCode::None), "{left} left: {}", place.log_text());
+        assert_eq!((found.len(), error), (1, ErrorCode::None), "{left} left");
         // Deleting a topic recovers from the full disk.
-        assert_eq!(delete_topic(&mut client, "gone"), 0, "{}", place.log_text());
-        let began = Instant::now();
-        while client.produce("t", -1, &batch(1, 100_000)).unwrap().0 != 0 {
-            assert!(began.elapsed() < Duration::from_secs(30), "{}", place.log_text());
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        broker.stop();
+        assert_eq!(delete_topic(&mut client, "gone"), 0);
+        eventually("the broker accepts records", || {
+            client.produce("t", -1, &batch(1, 100_000)).unwrap().0 == 0
+        });
+        assert!(broker.terminate().unwrap().success());
         std::fs::remove_file(ballast).unwrap();
-        let broker = Broker::start(&dirs, &place.log);
+        let broker = start(&dirs);
         let (found, error) = fetch_all(&mut broker.client(), 0, 0);
         assert_eq!((found.len(), error), (2, ErrorCode::None));
     }
 }
 
 #[test]
+#[ignore = "needs root to mount a tmpfs: cargo xtask check"]
 fn delete_records_frees_full_disk_and_rejected_writes_leak_no_memory() {
-    let Some(disk) = Mounted::tmpfs(64 << 20) else {
-        println!("skipped: no tmpfs may be mounted here");
-        return;
-    };
-    let place = TestDir::new("weir-full");
+    let disk = Mounted::tmpfs(64 << 20);
     let dirs = disk.0.path().join("data").display().to_string();
-    let broker = Broker::start(&dirs, &place.log);
+    let broker = start(&dirs);
     let mut client = broker.client();
     client.create("t", 1);
     let bytes = batch(1, 500_000);
@@ -275,28 +204,24 @@ fn delete_records_frees_full_disk_and_rejected_writes_leak_no_memory() {
     let small = batch(1, 2_000);
     while client.produce("t", 1, &small).unwrap().0 == 0 {}
     fill(disk.0.path(), 0);
-    let before = broker.resident_kb();
+    let before = resident_kb(&broker);
     for _ in 0..3_000 {
         assert_eq!(client.produce("t", 1, &small).unwrap().0, STORAGE_ERROR);
     }
-    let after = broker.resident_kb();
+    let after = resident_kb(&broker);
     assert!(after < before + 10_000, "resident {before} KiB, then {after} KiB");
     // Delete up to the log end offset, which needs a new segment.
     let deleted = delete_records(&mut client, "t", 1);
-    assert!(deleted[0].0 == 0 && deleted[0].1 > 10, "{deleted:?}: {}", place.log_text());
+    assert!(deleted[0].0 == 0 && deleted[0].1 > 10, "{deleted:?}");
     assert_eq!(client.produce("t", -1, &bytes), Some((0, deleted[0].1)));
 }
 
 /// Checks that a broker on a completely full file system can restart and delete records, and that
 /// it then accepts writes again without intervention.
 fn assert_deletion_recovers_full_disk(mkfs: &str, mkfs_args: &[&str]) {
-    let Some((disk, _image)) = Mounted::image(mkfs, mkfs_args, 320 << 20) else {
-        println!("skipped: {mkfs} does not work here");
-        return;
-    };
-    let place = TestDir::new("weir-full-fs");
+    let (disk, _image) = Mounted::image(mkfs, mkfs_args, 320 << 20);
     let dirs = disk.0.path().join("data").display().to_string();
-    let broker = Broker::start(&dirs, &place.log);
+    let mut broker = start(&dirs);
     let mut client = broker.client();
     client.create("t", 1);
     client.create("large", 1);
@@ -309,57 +234,51 @@ fn assert_deletion_recovers_full_disk(mkfs: &str, mkfs_args: &[&str]) {
     while client.produce("t", -1, &batch(1, 60_000)).unwrap().0 == 0 {}
     fill(disk.0.path(), 0);
     let (kept, _) = fetch_all(&mut client, 0, 0);
-    let reported = || place.log_text();
-    broker.stop();
-    drop(Broker::start(&dirs, &place.log));
-    let broker = Broker::start(&dirs, &place.log);
+    // On a full disk, the broker cannot close its logs cleanly.
+    assert!(broker.terminate().unwrap().success());
+    drop(start(&dirs));
+    let broker = start(&dirs);
     let mut client = broker.client();
     let deleted = delete_records(&mut client, "large", 1);
-    assert_eq!(deleted, [(0, acknowledged)], "{mkfs}: {}", reported());
-    let began = Instant::now();
-    loop {
+    assert_eq!(deleted, [(0, acknowledged)]);
+    eventually("the broker accepts records", || {
         let response = client.produce("large", -1, &bytes).unwrap();
-        if response == (0, acknowledged) {
-            break;
-        }
-        assert_eq!(response.0, STORAGE_ERROR, "{response:?}");
-        assert!(began.elapsed() < Duration::from_secs(30), "{mkfs}: {}", reported());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        assert!(response == (0, acknowledged) || response.0 == STORAGE_ERROR, "{response:?}");
+        response.0 == 0
+    });
     // Batches that could not be written to their segments for lack of space become readable again.
-    loop {
+    eventually("all batches are readable", || {
         let (found, error) = fetch_all(&mut client, 0, 0);
-        if kept.iter().all(|(base, crc)| found.get(base) == Some(crc)) {
-            break;
-        }
-        let waited = began.elapsed() < Duration::from_secs(30);
-        assert!(waited, "{mkfs}: {} of {}, {error:?}: {}", found.len(), kept.len(), reported());
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    assert_eq!(delete_topic(&mut client, "large"), 0, "{mkfs}: {}", reported());
+        let has_all = kept.iter().all(|(base, crc)| found.get(base) == Some(crc));
+        has_all.then_some(()).ok_or((found.len(), kept.len(), error))
+    });
+    assert_eq!(delete_topic(&mut client, "large"), 0);
     client.create("more", 3);
 }
 
 #[test]
+#[ignore = "needs root and mkfs.ext4: cargo xtask check"]
 fn deletion_recovers_full_disk_on_ext4() {
     assert_deletion_recovers_full_disk("mkfs.ext4", &["-q", "-F"]);
 }
 
 #[test]
+#[ignore = "needs root and mkfs.xfs: cargo xtask check"]
 fn deletion_recovers_full_disk_on_xfs() {
     assert_deletion_recovers_full_disk("mkfs.xfs", &["-q", "-f"]);
 }
 
 #[test]
+#[ignore = "needs root and mkfs.btrfs: cargo xtask check"]
 fn deletion_recovers_full_disk_on_btrfs() {
     assert_deletion_recovers_full_disk("mkfs.btrfs", &["-q", "-f"]);
 }
 
 #[test]
 fn unopenable_segment_takes_only_its_partition_offline() {
-    let place = TestDir::new("weir-path");
-    let both = place.dirs(&["a", "b"]);
-    let broker = Broker::start(&both, &place.log);
+    let place = temporary();
+    let both = log_dirs(&place, &["a", "b"]);
+    let broker = start(&both);
     let mut client = broker.client();
     client.create("t", 4);
     let bytes = batch(1, 1_000);
@@ -367,10 +286,11 @@ fn unopenable_segment_takes_only_its_partition_offline() {
     drop(broker);
     // The batches are in the journal but not yet in a segment. Put a directory at one segment's
     // path.
-    let partition = std::fs::read_dir(place.data("b").join("partitions")).unwrap().next().unwrap();
+    let partition =
+        std::fs::read_dir(place.path().join("b").join("partitions")).unwrap().next().unwrap();
     let obstacle = partition.unwrap().path().join("00000000000000000000.log");
     std::fs::create_dir(&obstacle).unwrap();
-    let broker = Broker::start(&both, &place.log);
+    let mut broker = start(&both);
     let mut client = broker.client();
     client.create("other", 1);
     let results = produce_all(&mut client, "t", 4, &bytes);
@@ -378,7 +298,7 @@ fn unopenable_segment_takes_only_its_partition_offline() {
     assert_eq!(refused, 1, "the directory's other partitions work: {results:?}");
     broker.stop();
     std::fs::remove_dir(&obstacle).unwrap();
-    let broker = Broker::start(&both, &place.log);
+    let broker = start(&both);
     let mut client = broker.client();
     for (partition, (error, _)) in results.iter().enumerate() {
         let (found, reported) = fetch_all(&mut client, partition as i32, 0);
@@ -391,9 +311,9 @@ fn unopenable_segment_takes_only_its_partition_offline() {
 /// that move between shards must survive.
 #[test]
 fn failed_start_after_adding_shard_loses_no_state() {
-    let place = TestDir::new("weir-shards");
-    let (data, dirs) = (place.data("d"), place.dirs(&["d"]));
-    let broker = Broker::start(&dirs, &place.log);
+    let place = temporary();
+    let (data, dirs) = (place.path().join("d"), log_dirs(&place, &["d"]));
+    let mut broker = start(&dirs);
     let mut client = broker.client();
     client.create("t", 2);
     let bytes = batch(7, 100);
@@ -403,17 +323,17 @@ fn failed_start_after_adding_shard_loses_no_state() {
     // A directory at the journal's path makes opening the journal fail.
     let obstacle = data.join("journal/1.1");
     std::fs::create_dir(&obstacle).unwrap();
-    assert!(Broker::try_start(&dirs, &place.log, "2").is_none(), "the start must fail");
+    assert!(broker_on(&dirs, "2").try_start().is_err(), "the start must fail");
     std::fs::remove_dir(&obstacle).unwrap();
-    let broker = Broker::try_start(&dirs, &place.log, "2").expect("the broker starts");
+    let broker = broker_on(&dirs, "2").start();
     assert_eq!(produce_all(&mut broker.client(), "t", 2, &bytes), [(0, 7); 2]);
 }
 
 #[test]
 fn corruption_found_while_rebuilding_producer_state_keeps_log_online() {
-    let place = TestDir::new("weir-producers");
-    let (data, dirs) = (place.data("d"), place.dirs(&["d"]));
-    let broker = Broker::start(&dirs, &place.log);
+    let place = temporary();
+    let (data, dirs) = (place.path().join("d"), log_dirs(&place, &["d"]));
+    let mut broker = start(&dirs);
     let mut client = broker.client();
     client.create("t", 1);
     for _ in 0..5 {
@@ -424,30 +344,29 @@ fn corruption_found_while_rebuilding_producer_state_keeps_log_online() {
     broker.stop();
     let length = |path: &PathBuf| std::fs::metadata(path).unwrap().len();
     flip(&segments(&data).into_iter().max_by_key(length).unwrap(), 500);
-    let broker = Broker::start(&dirs, &place.log);
+    let mut broker = start(&dirs);
     let mut client = broker.client();
     assert_eq!(client.produce("u", -1, &batch(3, 1)).unwrap(), (0, 3));
     assert_eq!(client.produce("t", -1, &batch(3, 1)).unwrap(), (0, 15), "appends still work");
     let (_, error) = fetch_all(&mut client, 0, 0);
     assert_ne!(error, ErrorCode::None, "fetching the corrupt batch fails");
     // A thread of its own writes the log, which is complete only after the stop.
-    broker.stop();
-    let log = place.log_text();
+    let log = broker.stop();
     assert!(log.contains("producer state before this offset is lost"), "{log}");
 }
 
 #[test]
 fn missing_or_truncated_journal_after_sigkill_takes_partitions_offline() {
-    let place = TestDir::new("weir-journal");
-    let (data, dirs) = (place.data("d"), place.dirs(&["d"]));
-    let broker = Broker::start(&dirs, &place.log);
+    let place = temporary();
+    let (data, dirs) = (place.path().join("d"), log_dirs(&place, &["d"]));
+    let broker = start(&dirs);
     let mut client = broker.client();
     client.create("t", 1);
     for _ in 0..20 {
         assert_eq!(client.produce("t", -1, &batch(1, 100)).unwrap().0, 0);
     }
     drop(broker);
-    let kept = place.dir.path().join("kept");
+    let kept = place.path().join("kept");
     for cut_short in [false, true] {
         let file = data.join("journal/0.1");
         let whole = std::fs::read(&file).unwrap();
@@ -457,10 +376,10 @@ fn missing_or_truncated_journal_after_sigkill_takes_partitions_offline() {
         } else {
             std::fs::remove_file(&file).unwrap();
         }
-        let copy = place.data("copy");
+        let copy = place.path().join("copy");
         let _ = std::fs::remove_dir_all(&copy);
         assert!(Command::new("cp").arg("-a").arg(&data).arg(&copy).status().unwrap().success());
-        let broker = Broker::start(&copy.display().to_string(), &place.log);
+        let broker = start(&copy.display().to_string());
         let mut client = broker.client();
         assert_eq!(
             client.produce("t", -1, &batch(1, 100)).unwrap().0,
@@ -472,7 +391,7 @@ fn missing_or_truncated_journal_after_sigkill_takes_partitions_offline() {
         drop(broker);
         std::fs::write(&file, &whole).unwrap();
     }
-    let broker = Broker::start(&dirs, &place.log);
+    let broker = start(&dirs);
     assert_eq!(fetch_all(&mut broker.client(), 0, 0).0.len(), 20, "the journal has all batches");
 }
 
@@ -480,49 +399,50 @@ fn missing_or_truncated_journal_after_sigkill_takes_partitions_offline() {
 /// both.
 #[test]
 fn alternating_log_dirs_lose_no_topic() {
-    let place = TestDir::new("weir-turns");
-    let (a, b, both) = (place.dirs(&["a"]), place.dirs(&["b"]), place.dirs(&["a", "b"]));
+    let place = temporary();
+    let (a, b, both) =
+        (log_dirs(&place, &["a"]), log_dirs(&place, &["b"]), log_dirs(&place, &["a", "b"]));
     let bytes = batch(1, 100);
-    let broker = Broker::start(&both, &place.log);
+    let mut broker = start(&both);
     broker.client().create("t", 2);
     broker.stop();
-    let broker = Broker::start(&a, &place.log);
+    let mut broker = start(&a);
     let mut client = broker.client();
     client.create("x", 1);
     for base in 0..50 {
         assert_eq!(client.produce("x", -1, &bytes), Some((0, base)));
     }
     broker.stop();
-    let broker = Broker::start(&b, &place.log);
+    let mut broker = start(&b);
     let mut client = broker.client();
     for topic in ["y1", "y2", "y3"] {
         client.create(topic, 1);
         assert_eq!(client.produce(topic, -1, &bytes), Some((0, 0)));
     }
     broker.stop();
-    let broker = Broker::start(&both, &place.log);
+    let mut broker = start(&both);
     let mut client = broker.client();
-    assert_eq!(client.produce("x", -1, &bytes), Some((0, 50)), "{}", place.log_text());
+    assert_eq!(client.produce("x", -1, &bytes), Some((0, 50)));
     for topic in ["y1", "y2", "y3"] {
         assert_eq!(client.produce(topic, -1, &bytes), Some((0, 1)));
     }
     // A topic that is deleted while directory b is missing stays deleted when b returns.
     broker.stop();
-    let broker = Broker::start(&a, &place.log);
+    let mut broker = start(&a);
     assert_eq!(delete_topic(&mut broker.client(), "t"), 0);
     broker.stop();
-    let broker = Broker::start(&both, &place.log);
+    let broker = start(&both);
     let found = delete_topic(&mut broker.client(), "t");
     assert_eq!(found, ErrorCode::UnknownTopicOrPartition.code());
-    let left = std::fs::read_dir(place.data("b").join("partitions")).unwrap().count();
+    let left = std::fs::read_dir(place.path().join("b").join("partitions")).unwrap().count();
     assert!(left <= 4, "{left} partitions are left in b");
 }
 
 #[test]
 fn oversized_config_value_is_rejected_and_catalog_stays_readable() {
-    let place = TestDir::new("weir-long");
-    let dirs = place.dirs(&["d"]);
-    let broker = Broker::start(&dirs, &place.log);
+    let place = temporary();
+    let dirs = log_dirs(&place, &["d"]);
+    let mut broker = start(&dirs);
     let mut client = broker.client();
     client.create("t", 1);
     assert_eq!(client.produce("t", -1, &batch(3, 1000)).unwrap().0, 0);
@@ -550,7 +470,7 @@ fn oversized_config_value_is_rejected_and_catalog_stays_readable() {
         client = broker.client();
     }
     broker.stop();
-    let broker = Broker::start(&dirs, &place.log);
+    let broker = start(&dirs);
     assert_eq!(fetch_all(&mut broker.client(), 0, 0).0.len(), 1);
 }
 
@@ -558,20 +478,15 @@ fn oversized_config_value_is_rejected_and_catalog_stays_readable() {
 /// shutdown.
 #[test]
 fn bind_failure_leaves_log_dir_unchanged() {
-    let place = TestDir::new("weir-port");
-    let dirs = place.dirs(&["d"]);
-    let broker = Broker::start(&dirs, &place.log);
+    let place = temporary();
+    let dirs = log_dirs(&place, &["d"]);
+    let mut broker = start(&dirs);
     broker.client().create("t", 1);
     broker.stop();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
-    let refused = Command::new(env!("CARGO_BIN_EXE_weir"))
-        .args(["serve", "--log.dirs", &dirs, "--listeners", &address, "--weir.shards", "1"])
-        .output()
-        .unwrap();
-    assert!(!refused.status.success());
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("cannot listen"));
-    let broker = Broker::start(&dirs, &place.log);
-    assert!(!place.log_text().contains("after an unclean shutdown"), "{}", place.log_text());
-    broker.stop();
+    let log = failure_log(broker_on(&dirs, "1").args(["--listeners", &address]));
+    assert!(log.contains("cannot listen"), "{log}");
+    let log = start(&dirs).stop();
+    assert!(!log.contains("after an unclean shutdown"), "{log}");
 }

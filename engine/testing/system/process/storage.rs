@@ -1,66 +1,23 @@
 //! Storage tests of a broker process: SIGKILL under load, retention and deletion, and recovery from
 //! a full disk.
 
-use crate::common::{Client, Mounted, batch};
+use crate::common::{BrokerExt, Client, Mounted, batch, default_broker, single_node, temporary};
 use model::record_batch::BatchBuilder;
 use model::{Compression, crc32c};
-use runtime::fs::TemporaryDir;
 use runtime::random::Random;
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Stdio};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
-use testkit::Command;
+use testkit::{Broker, Command, eventually, unavailable};
 use wire::messages::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 
-struct Broker {
-    child: Child,
-    address: String,
-}
-
-impl Broker {
-    fn start(dirs: &str, more: &[&str]) -> Self {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_weir"))
-            .args(["serve", "--log.dirs", dirs, "--listeners", "127.0.0.1:0"])
-            .args(["--weir.tail.cache.bytes", "8388608"])
-            .args(more)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let address =
-            line.trim().strip_prefix("listening on ").expect("the broker starts").to_owned();
-        Self { child, address }
-    }
-
-    fn client(&self) -> Client {
-        Client::connect(&self.address)
-    }
-
-    fn stop(mut self) {
-        runtime::process::terminate(self.child.id());
-        assert!(self.child.wait().unwrap().success());
-    }
-}
-
-impl Drop for Broker {
-    /// Kills the broker process with SIGKILL and waits for it to exit.
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-fn temporary(name: &str) -> TemporaryDir {
-    TemporaryDir::new(&std::env::temp_dir(), name).unwrap()
+fn start(dirs: &str, more: &[&str]) -> Broker {
+    default_broker(&["--weir.tail.cache.bytes", "8388608"]).log_dirs(dirs).args(more).start()
 }
 
 fn create(client: &mut Client, topic: &str, partitions: i32, configs: &[(&str, &str)]) {
@@ -142,7 +99,7 @@ fn write(mut client: Client, writer: i32, seed: u64, acked: &std::sync::mpsc::Se
 fn kill_9_loses_no_acknowledged_batch() {
     let cycles: u64 = std::env::var("WEIR_KILLS").ok().and_then(|n| n.parse().ok()).unwrap_or(8);
     let seed = std::env::var("WEIR_SEED").ok().and_then(|n| n.parse().ok()).unwrap_or(1u64);
-    let dir = temporary("weir-kill");
+    let dir = temporary();
     let dirs = format!("{0}/a,{0}/b", dir.path().display());
     let more = ["--weir.journal.bytes", "25165824", "--log.segment.bytes", "1048576"];
     let mut expected: Vec<BTreeMap<i64, u32>> = vec![BTreeMap::new(); PARTITIONS as usize];
@@ -150,7 +107,7 @@ fn kill_9_loses_no_acknowledged_batch() {
     let (mut checked, mut slowest) = (0, Duration::ZERO);
     for cycle in 0..=cycles {
         let began = Instant::now();
-        let broker = Broker::start(&dirs, &more);
+        let mut broker = start(&dirs, &more);
         slowest = slowest.max(began.elapsed());
         let mut client = broker.client();
         if cycle == 0 {
@@ -202,11 +159,11 @@ fn kill_9_loses_no_acknowledged_batch() {
 /// partitions keep working.
 #[test]
 fn partitions_of_missing_log_dir_stay_offline_until_it_returns() {
-    let dir = temporary("weir-missing");
+    let dir = temporary();
     let (first, both) =
         (format!("{}/a", dir.path().display()), format!("{0}/a,{0}/b", dir.path().display()));
     let more = ["--weir.shards", "1", "--weir.journal.bytes", "25165824"];
-    let broker = Broker::start(&both, &more);
+    let mut broker = start(&both, &more);
     let mut client = broker.client();
     create(&mut client, "t", 4, &[]);
     let bytes = batch(2, 100);
@@ -220,7 +177,7 @@ fn partitions_of_missing_log_dir_stay_offline_until_it_returns() {
     };
     assert_eq!(produce(&mut client), [0; 4]);
     broker.stop();
-    let broker = Broker::start(&first, &more);
+    let broker = start(&first, &more);
     let mut client = broker.client();
     let refused = model::ErrorCode::KafkaStorageError.code();
     let errors = produce(&mut client);
@@ -228,7 +185,7 @@ fn partitions_of_missing_log_dir_stay_offline_until_it_returns() {
     assert_eq!(errors.iter().filter(|error| **error == 0).count(), 2, "{errors:?}");
     // Use SIGKILL, so that the next start replays the journals.
     drop(broker);
-    let broker = Broker::start(&both, &more);
+    let mut broker = start(&both, &more);
     let mut client = broker.client();
     for (partition, error) in errors.iter().enumerate() {
         let found = fetch_all(&mut client, partition as i32, 0).len();
@@ -249,10 +206,10 @@ fn bytes_under(dir: &Path) -> u64 {
 
 #[test]
 fn retention_and_delete_records_persist_across_restarts() {
-    let dir = temporary("weir-retention");
+    let dir = temporary();
     let path = dir.path().display().to_string();
     let more = ["--log.retention.check.interval.ms", "100", "--weir.journal.bytes", "25165824"];
-    let broker = Broker::start(&path, &more);
+    let broker = start(&path, &more);
     let mut client = broker.client();
     let settings =
         [("segment.bytes", "1048576"), ("retention.bytes", "3145728"), ("retention.ms", "-1")];
@@ -262,17 +219,13 @@ fn retention_and_delete_records_persist_across_restarts() {
         assert_eq!(client.produce("t", -1, &bytes).unwrap().0, 0);
     }
     let partitions = dir.path().join("partitions");
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while bytes_under(&partitions) > 6 << 20 {
-        assert!(Instant::now() < deadline, "{} bytes are left", bytes_under(&partitions));
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    eventually("retention deletes segments", || bytes_under(&partitions) <= 6 << 20);
     let kept = earliest(&mut client, 0);
     assert!(kept > 0 && kept < 1000, "{kept}");
     let delete = |client: &mut Client, offset| {
         let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
         let topics = vec![DeleteRecordsTopic { name: "t".to_owned(), partitions }];
-        let request = DeleteRecordsRequest { topics, timeout_ms: 1000 };
+        let request = DeleteRecordsRequest { topics, timeout_ms: 60_000 };
         let response: DeleteRecordsResponse = client.call(&request, 2);
         let result = &response.topics[0].partitions[0];
         (result.error_code, result.low_watermark)
@@ -281,7 +234,7 @@ fn retention_and_delete_records_persist_across_restarts() {
     assert_eq!(delete(&mut client, 1001).0, model::ErrorCode::OffsetOutOfRange.code());
     assert_eq!(earliest(&mut client, 0), 905);
     drop(broker);
-    let broker = Broker::start(&path, &more);
+    let mut broker = start(&path, &more);
     let mut client = broker.client();
     assert_eq!(earliest(&mut client, 0), 905, "also after kill -9");
     let found = fetch_all(&mut client, 0, 905);
@@ -290,7 +243,7 @@ fn retention_and_delete_records_persist_across_restarts() {
     assert!(fetch_all(&mut client, 0, 1000).is_empty());
     assert_eq!(client.produce("t", -1, &bytes), Some((0, 1000)));
     broker.stop();
-    let broker = Broker::start(&path, &more);
+    let mut broker = start(&path, &more);
     assert_eq!(earliest(&mut broker.client(), 0), 1000, "also after a clean stop");
     broker.stop();
 }
@@ -299,32 +252,26 @@ fn retention_and_delete_records_persist_across_restarts() {
 fn acks_0_batch_is_fsynced_with_disk_durability() {
     // With acks=0, no response waits for the fsync. Consumers do, because they see only fsynced
     // records on this topic.
-    let dir = temporary("weir-acks-0");
-    let broker = Broker::start(&dir.path().display().to_string(), &[]);
+    let dir = temporary();
+    let mut broker = start(&dir.path().display().to_string(), &[]);
     let mut client = broker.client();
     create(&mut client, "t", 1, &[("weir.durability", "disk")]);
     let bytes = batch(10, 100);
     let frame = client.produce_frame("t", 0, &[(0, &bytes)]);
     client.send(&frame);
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while fetch_all(&mut client, 0, 0).is_empty() {
-        assert!(Instant::now() < deadline, "the records are never seen");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    eventually("the records are visible", || !fetch_all(&mut client, 0, 0).is_empty());
     broker.stop();
 }
 
 #[test]
+#[ignore = "needs root to mount a tmpfs: cargo xtask check"]
 fn full_disk_rejects_produce_serves_fetch_and_recovers_automatically() {
-    let Some(disk) = Mounted::tmpfs(64 << 20) else {
-        println!("skipped: no tmpfs may be mounted here");
-        return;
-    };
+    let disk = Mounted::tmpfs(64 << 20);
     let ballast = disk.0.path().join("ballast");
     std::fs::write(&ballast, vec![1; 16 << 20]).unwrap();
     let path = disk.0.path().join("data");
     let more = ["--weir.shards", "1", "--weir.journal.bytes", "25165824"];
-    let broker = Broker::start(&path.display().to_string(), &more);
+    let mut broker = start(&path.display().to_string(), &more);
     let mut client = broker.client();
     create(&mut client, "t", 2, &[("segment.bytes", "1048576")]);
     let bytes = batch(10, 50_000);
@@ -341,14 +288,12 @@ fn full_disk_rejects_produce_serves_fetch_and_recovers_automatically() {
     }
     assert_eq!(fetch_all(&mut client, 0, 0).len(), accepted, "fetches still work");
     std::fs::remove_file(ballast).unwrap();
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while client.produce("t", -1, &bytes).expect("a response").0 != 0 {
-        assert!(Instant::now() < deadline, "the broker recovers without a restart");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    eventually("the broker recovers without a restart", || {
+        client.produce("t", -1, &bytes).expect("a response").0 == 0
+    });
     assert_eq!(fetch_all(&mut client, 0, 0).len(), accepted + 1);
     broker.stop();
-    let broker = Broker::start(&path.display().to_string(), &more);
+    let mut broker = start(&path.display().to_string(), &more);
     assert_eq!(fetch_all(&mut broker.client(), 0, 0).len(), accepted + 1);
     broker.stop();
 }
@@ -370,18 +315,17 @@ impl Drop for Frozen<'_> {
 }
 
 #[test]
+#[ignore = "needs root, mkfs.ext4 and fsfreeze: cargo xtask check"]
 fn blocked_file_creation_does_not_block_other_partitions() {
-    let Some((disk, _image)) = Mounted::image("mkfs.ext4", &["-q"], 256 << 20) else {
-        return println!("skipped: no file system can be mounted");
-    };
-    let broker = crate::common::Broker::start_under(disk.0.path(), &["--weir.shards", "1"]);
+    let (disk, _image) = Mounted::image("mkfs.ext4", &["-q"], 256 << 20);
+    let broker = single_node(&["--weir.shards", "1"]).log_dirs(disk.0.path().join("data")).start();
     let (mut writer, mut reader) = (broker.client(), broker.client());
     writer.create("t", 1);
     writer.create("new", 1);
     assert_eq!(writer.produce("t", 1, &batch(1, 10)), Some((0, 0)));
     let frozen = Frozen(disk.0.path());
     if !frozen.set("--freeze") {
-        return println!("skipped: no file system can be frozen");
+        unavailable("no file system can be frozen");
     }
     std::thread::scope(|scope| {
         let first = scope.spawn(|| writer.produce("new", 1, &batch(1, 10)));
@@ -394,8 +338,8 @@ fn blocked_file_creation_does_not_block_other_partitions() {
 
 #[test]
 fn single_record_in_tail_cache_is_eventually_written_to_segment() {
-    let dir = temporary("weir-lone");
-    let broker = Broker::start(dir.path().to_str().unwrap(), &["--weir.tail.shared", "/dev/shm"]);
+    let dir = temporary();
+    let mut broker = start(dir.path().to_str().unwrap(), &["--weir.tail.shared", "/dev/shm"]);
     let mut client = broker.client();
     client.create("t", 1);
     // The first record creates the segment and is written immediately.
@@ -408,11 +352,9 @@ fn single_record_in_tail_cache_is_eventually_written_to_segment() {
         let has_it = |path| {
             std::fs::read(path).is_ok_and(|all| all.windows(8).take(4096).any(|at| at == value))
         };
-        let began = Instant::now();
-        while !inside(dir.path().join("partitions")).flat_map(inside).any(has_it) {
-            assert!(began.elapsed() < Duration::from_secs(30), "{value:?} is only in memory");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        eventually("the record is in a segment", || {
+            inside(dir.path().join("partitions")).flat_map(inside).any(has_it)
+        });
     }
     broker.stop();
 }

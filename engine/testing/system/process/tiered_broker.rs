@@ -1,12 +1,11 @@
 //! A standalone broker with an object store, and a record of what the test wrote to its topic `t`.
 
-use crate::common::logged::{Logged, serve, temporary};
-use crate::common::{Client, body};
+use crate::common::{BrokerExt, Client, body, serve, temporary};
 use model::{BatchBuilder, Compression, ErrorCode, RecordBatch, TopicId};
 use runtime::fs::TemporaryDir;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
-use testkit::Command;
+use std::time::Instant;
+use testkit::{Broker, HANG_TIMEOUT, eventually};
 use wire::ApiKey;
 use wire::fetch::{self, FetchLimits, FetchPosition, Fetched};
 use wire::messages::*;
@@ -35,15 +34,6 @@ const SMALL_OBJECTS: &str = "weir.remote.object.bytes=16384 weir.remote.delete.d
 /// A record's offset and value.
 pub(crate) type Record = (i64, Vec<u8>);
 
-#[track_caller]
-pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !is_so() {
-        assert!(Instant::now() < deadline, "timed out while waiting for {what}");
-        std::thread::sleep(Duration::from_millis(25));
-    }
-}
-
 /// Splits `NAME=VALUE` pairs at spaces. A name without a value has `None`.
 fn pairs(text: &str) -> impl Iterator<Item = (String, Option<String>)> {
     text.split_whitespace().map(|pair| match pair.split_once('=') {
@@ -52,11 +42,11 @@ fn pairs(text: &str) -> impl Iterator<Item = (String, Option<String>)> {
     })
 }
 
-/// `weir serve` in `dir` with short intervals and these `NAME=VALUE` pairs.
-pub(crate) fn command(dir: &Path, settings: &str) -> Command {
+/// A stopped broker in `dir` with short intervals and these `NAME=VALUE` pairs.
+pub(crate) fn command(dir: &Path, settings: &str) -> Broker {
     let pairs = QUICK.split_whitespace().chain(settings.split_whitespace());
     let args: Vec<&str> = pairs.flat_map(|pair| ["--override", pair]).collect();
-    serve(&[], &dir.join("data"), &args)
+    serve(&dir.join("data"), &args)
 }
 
 /// Returns the broker settings for an object store that is the subdirectory `bucket` of `dir`.
@@ -80,7 +70,7 @@ pub(crate) fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 pub(crate) struct TieredBroker {
-    pub(crate) process: Logged,
+    pub(crate) process: Broker,
     pub(crate) client: Client,
     /// The records that a read_committed consumer must get.
     pub(crate) written: Vec<Record>,
@@ -97,15 +87,14 @@ impl TieredBroker {
 
     pub(crate) fn start(settings: impl FnOnce(&Path) -> String) -> Self {
         let dir = temporary();
-        let process = Logged::start(command(dir.path(), &settings(dir.path())));
+        let process = command(dir.path(), &settings(dir.path())).start();
         Self { client: process.client(), process, written: Vec::new(), dir }
     }
 
     /// Kills the broker with SIGKILL, and starts it again.
     pub(crate) fn restart(&mut self, settings: impl FnOnce(&Path) -> String) {
-        self.process.child.kill().unwrap();
-        self.process.child.wait().unwrap();
-        self.process = Logged::start(command(self.dir.path(), &settings(self.dir.path())));
+        self.process.kill();
+        self.process = command(self.dir.path(), &settings(self.dir.path())).start();
         self.client = self.process.client();
     }
 
@@ -197,7 +186,7 @@ impl TieredBroker {
     #[track_caller]
     pub(crate) fn await_eviction(&mut self) -> i64 {
         let end = self.offset(LATEST);
-        until("the eviction", || self.offset(EARLIEST_LOCAL) >= end - 4 * BATCH_RECORDS);
+        eventually("the eviction", || self.offset(EARLIEST_LOCAL) >= end - 4 * BATCH_RECORDS);
         self.offset(EARLIEST_LOCAL)
     }
 
@@ -228,7 +217,7 @@ impl TieredBroker {
 
     /// Reads up to the last stable offset as a read_committed consumer does.
     pub(crate) fn read(&mut self, mut offset: i64) -> Result<Vec<Record>, ErrorCode> {
-        let (mut records, deadline) = (Vec::new(), Instant::now() + Duration::from_secs(60));
+        let (mut records, deadline) = (Vec::new(), Instant::now() + HANG_TIMEOUT);
         loop {
             assert!(Instant::now() < deadline, "the consumer is stuck at offset {offset}");
             let fetched = self.fetch(offset)?;

@@ -1,13 +1,12 @@
 //! Compaction of tiered topics in a directory that serves as the bucket.
 
 use crate::common::body;
-use crate::tiered_broker::{
-    EARLIEST_LOCAL, LATEST, LATEST_TIERED, TieredBroker, directory_store, until,
-};
+use crate::tiered_broker::{EARLIEST_LOCAL, LATEST, LATEST_TIERED, TieredBroker, directory_store};
 use crate::transactions::Transactional;
 use model::{BatchBuilder, Compression, ErrorCode, Producer, RecordBatch, TopicId};
 use std::collections::BTreeMap;
 use std::path::Path;
+use testkit::eventually;
 use wire::ApiKey;
 use wire::fetch::{self, FetchLimits, FetchPosition, Fetched};
 
@@ -136,7 +135,7 @@ impl TieredBroker {
     /// them from the local disk.
     fn compact(&mut self) {
         let end = self.roll();
-        until("the compaction", || self.offset(EARLIEST_LOCAL) >= end);
+        eventually("the compaction", || self.offset(EARLIEST_LOCAL) >= end);
     }
 
     fn scan(&mut self) -> Scan {
@@ -148,7 +147,7 @@ impl TieredBroker {
             read_committed: true,
         };
         let (mut scan, end) = (Scan::default(), self.client.end_offset(0, true));
-        until("the end of the partition", || {
+        eventually("the end of the partition", || {
             loop {
                 let offset = scan.next;
                 let frame = self.client.frame(ApiKey::Fetch, 12, |out| {
@@ -172,7 +171,7 @@ impl TieredBroker {
     fn await_rounds(&mut self) {
         for _ in 0..3 {
             let end = self.roll();
-            until("the upload", || self.offset(LATEST_TIERED) >= end);
+            eventually("the upload", || self.offset(LATEST_TIERED) >= end);
         }
     }
 }
@@ -186,7 +185,7 @@ fn a_local_tombstone_deletes_a_remote_value_and_then_expires_without_writes() {
     assert_eq!(broker.scan().pairs(), [(1, Some(10)), (2, Some(21)), (1, None)]);
     broker.restart(store_with(""));
     broker.roll();
-    until("the removal of the tombstone", || {
+    eventually("the removal of the tombstone", || {
         let scan = broker.scan();
         assert_eq!(scan.records[&2], (2, Some(21)));
         scan.records.len() == 1
@@ -205,7 +204,7 @@ fn tombstone_stays_until_delete_retention_ends_and_compaction_merges_small_objec
     }
     broker.compact();
     assert_eq!(broker.scan().pairs(), [(1, None)]);
-    until("the merge", || broker.objects().len() <= 2);
+    eventually("the merge", || broker.objects().len() <= 2);
 }
 
 #[test]
@@ -237,7 +236,7 @@ fn aborted_records_replace_no_value_and_txn_markers_stay_while_their_records_do(
         broker.end_transaction(&mut producer, commit);
     }
     let committed = Vec::from_iter((0..301).map(|key| (key, Some(1))));
-    until("the removal of the abort marker", || {
+    eventually("the removal of the abort marker", || {
         broker.compact();
         let scan = broker.scan();
         assert_eq!((scan.pairs(), scan.skipped), (committed.clone(), 0));
@@ -290,7 +289,7 @@ fn nothing_is_compacted_without_the_cleaner_or_within_the_minimum_lag() {
     broker.await_rounds();
     assert_eq!((broker.scan().pairs(), broker.offset(EARLIEST_LOCAL)), (both.to_vec(), 0));
     assert_eq!(broker.alter("min.compaction.lag.ms=0"), Ok(()));
-    until("the compaction", || broker.scan().pairs() == both[1..]);
+    eventually("the compaction", || broker.scan().pairs() == both[1..]);
 }
 
 #[test]
@@ -303,7 +302,7 @@ fn a_corrupt_object_stops_compaction_but_not_uploads() {
     bytes[100] ^= 1;
     std::fs::write(&path, bytes).unwrap();
     broker.restart(store_with(""));
-    until("the report", || broker.metric("weir_remote_corrupt_objects_total") > 0.0);
+    eventually("the report", || broker.metric("weir_remote_corrupt_objects_total") > 0.0);
     broker.await_rounds();
     assert_eq!((broker.scan().records.len(), broker.offset(EARLIEST_LOCAL)), (2, 0));
 }
@@ -347,6 +346,6 @@ fn random_writes_and_kills_leave_each_key_of_a_compacted_topic_with_its_latest_v
     }
     broker.compact();
     let expected = table(&model);
-    until("the removal of all tombstones", || broker.scan().records.len() == expected.len());
+    eventually("the removal of all tombstones", || broker.scan().records.len() == expected.len());
     assert_eq!(table(&broker.scan().records), expected);
 }

@@ -1,13 +1,13 @@
 //! Tiered storage on a standalone broker, as its clients and its operator see it.
 
-use crate::common::batch;
-use crate::common::logged::{Logged, temporary};
 use crate::common::sharer::{ShareConsumer, acknowledgement, set_group_config};
+use crate::common::{BrokerExt, batch, temporary};
 use crate::tiered_broker::*;
 use crate::transactions::Transactional;
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use object_store::fake::{FakeThread, Fault, SECRET_ACCESS_KEY};
 use std::time::Duration;
+use testkit::{StartError, eventually};
 use wire::messages::*;
 
 const ALL_BROKERS: (i8, &str) = (4, "");
@@ -27,10 +27,9 @@ impl Transaction {
             transaction_timeout_ms: 600_000,
             ..Default::default()
         };
-        let mut response = InitProducerIdResponse::default();
-        until("a producer id", || {
-            response = broker.client.call(&request, 5);
-            response.error_code == 0
+        let response = eventually("a producer id", || {
+            Some(broker.client.call::<_, InitProducerIdResponse>(&request, 5))
+                .filter(|one| one.error_code == 0)
         });
         let (id, epoch) = (ProducerId(response.producer_id), response.producer_epoch);
         Self { producer: Producer { id, epoch }, sequence: 0 }
@@ -74,7 +73,7 @@ fn await_another_topic(broker: &mut TieredBroker) {
     let partitions = vec![ListOffsetsPartition { timestamp: EARLIEST_LOCAL, ..Default::default() }];
     let topics = vec![ListOffsetsTopic { name: "other".to_owned(), partitions }];
     let request = ListOffsetsRequest { topics, ..Default::default() };
-    until("the eviction of another topic", || {
+    eventually("the eviction of another topic", || {
         let response: ListOffsetsResponse = broker.client.call(&request, 11);
         response.topics[0].partitions[0].offset >= 160
     });
@@ -88,8 +87,8 @@ fn records_move_to_the_store_and_consumers_see_one_log_also_after_kill_9() {
     for _ in 0..2 {
         broker.write(40);
         let local_start = broker.await_eviction();
-        until("the deletion of the segments", || local_segments(&broker) <= 2);
-        until("consistent offsets", || {
+        eventually("the deletion of the segments", || local_segments(&broker) <= 2);
+        eventually("consistent offsets", || {
             let [start, local, tiered, pending] = sentinels.map(|one| broker.offset(one));
             assert_eq!(start, 0);
             local_start <= local && local <= pending && pending == tiered + 1
@@ -120,7 +119,7 @@ fn kills_during_uploads_leave_no_offset_gap_and_no_orphaned_object() {
     broker.write(5);
     broker.await_eviction();
     broker.assert_reads_from(0);
-    until("the sweep", || broker.objects().windows(2).all(|pair| pair[0].0 < pair[1].0));
+    eventually("the sweep", || broker.objects().windows(2).all(|pair| pair[0].0 < pair[1].0));
 }
 
 #[test]
@@ -155,13 +154,13 @@ fn a_hanging_transaction_stops_uploads_until_it_ends() {
     let mut hanging = Transaction::begin(&mut broker);
     let first = hanging.write(&mut broker, b"aborted");
     broker.write(30);
-    until("the metric", || broker.metric(STALLED_BY_TRANSACTION) == 1.0);
+    eventually("the metric", || broker.metric(STALLED_BY_TRANSACTION) == 1.0);
     await_another_topic(&mut broker);
     assert!(broker.offset(LATEST_TIERED) < first && broker.offset(EARLIEST_LOCAL) <= first);
     assert!(broker.metric("weir_remote_upload_lag_bytes") > 0.0);
     hanging.end(&mut broker, false);
     broker.await_eviction();
-    until("the end of the stall", || broker.metric(STALLED_BY_TRANSACTION) == 0.0);
+    eventually("the end of the stall", || broker.metric(STALLED_BY_TRANSACTION) == 0.0);
     broker.assert_reads_from(0);
 }
 
@@ -173,7 +172,7 @@ fn share_group_consumes_records_that_are_only_in_the_object_store() {
     assert_eq!(set_group_config(&mut broker.client, "g", "share.auto.offset.reset", "earliest"), 0);
     let mut sharer = ShareConsumer::join(broker.process.client(), "g", "a", "t");
     let (mut delivered, mut accepted) = (Vec::new(), Vec::new());
-    until("all records", || {
+    eventually("all records", || {
         let (acquired, error) = sharer.fetch(std::mem::take(&mut accepted));
         assert_eq!(error, 0);
         for range in acquired {
@@ -227,7 +226,7 @@ fn retention_by_size_and_by_time_deletes_objects() {
     broker.await_eviction();
     assert_eq!(broker.alter("retention.bytes=42000"), Ok(()));
     // Twenty batches add up to `retention.bytes`, and a remote object holds at most nine batches.
-    until("retention by size", || broker.offset(EARLIEST) >= 310);
+    eventually("retention by size", || broker.offset(EARLIEST) >= 310);
     await_another_topic(&mut broker);
     let start = broker.offset(EARLIEST);
     assert!(start <= 410, "records in both tiers counted twice: {start}");
@@ -238,9 +237,9 @@ fn retention_by_size_and_by_time_deletes_objects() {
         let own = broker.objects().into_iter().filter(|(_, file)| file.starts_with(&partition));
         own.map(|(base, _)| base).collect::<Vec<_>>()
     };
-    until("the deletion of the objects", || bases(&broker).first() == Some(&start));
+    eventually("the deletion of the objects", || bases(&broker).first() == Some(&start));
     assert_eq!(broker.alter("retention.ms=1"), Ok(()));
-    until("retention by time", || broker.offset(EARLIEST) == 600 && bases(&broker).is_empty());
+    eventually("retention by time", || broker.offset(EARLIEST) == 600 && bases(&broker).is_empty());
     assert_eq!(broker.alter("retention.ms retention.bytes"), Ok(()));
     broker.write(20);
     broker.await_eviction();
@@ -265,7 +264,7 @@ fn delete_records_in_the_middle_of_a_remote_object_persists_across_restarts() {
         broker.assert_reads_from(base + 3);
         broker.restart(directory_store);
     }
-    until("the deletion of the objects", || broker.objects()[0].0 == base);
+    eventually("the deletion of the objects", || broker.objects()[0].0 == base);
 }
 
 #[test]
@@ -284,11 +283,11 @@ fn deleted_topic_leaves_only_its_manifest_and_a_deletion_marker_in_the_bucket() 
     broker.write(20);
     broker.written.drain(..old_records);
     broker.await_eviction();
-    until("the deletion of the old objects", || files(&partition) == [partition.join("head")]);
+    eventually("the deletion of the old objects", || files(&partition) == [partition.join("head")]);
     broker.assert_reads_from(0);
     delete_topic(&mut broker);
     broker.restart(directory_store);
-    until("the deletion of all objects", || broker.objects().is_empty());
+    eventually("the deletion of all objects", || broker.objects().is_empty());
     assert_eq!(files(&partition.join("../../deleted")).len(), 2);
 }
 
@@ -310,7 +309,7 @@ fn copying_can_be_paused_and_tiering_disabled_and_enabled_again() {
 
     let disable = "remote.storage.enable=false remote.log.delete.on.disable=true";
     assert_eq!(broker.alter(disable), Ok(()));
-    until("the deletion of the objects", || files(&partition) == [partition.join("head")]);
+    eventually("the deletion of the objects", || files(&partition) == [partition.join("head")]);
     let start = broker.offset(EARLIEST);
     assert!(start >= 360 && start == broker.offset(EARLIEST_LOCAL), "{start}");
     assert_eq!(broker.fetch(0), Err(ErrorCode::OffsetOutOfRange));
@@ -335,7 +334,7 @@ fn remote_copy_lag_and_copy_rate_limit_delay_uploads_until_they_are_unset() {
     assert_eq!(broker.alter("remote.copy.lag.ms"), Ok(()));
     broker.write(20);
     assert_eq!(broker.alter_resource(ALL_BROKERS, "log.local.retention.bytes=1"), Ok(()));
-    until("an overdue upload", || broker.metric("weir_remote_upload_lag_seconds") > 0.0);
+    eventually("an overdue upload", || broker.metric("weir_remote_upload_lag_seconds") > 0.0);
     assert!(broker.offset(LATEST_TIERED) < 300);
     assert_eq!(broker.alter_resource(ALL_BROKERS, rate), Ok(()));
     broker.await_eviction();
@@ -360,7 +359,7 @@ fn corrupt_remote_object_is_named_in_the_log_and_never_served() {
             Ok(fetched) => fetched.records.is_empty(),
             Err(error) => error != ErrorCode::OffsetOutOfRange,
         };
-        until("the report", || {
+        eventually("the report", || {
             assert!(is_withheld(&mut broker), "byte {position}");
             broker.metric("weir_remote_corrupt_objects_total") > 0.0
         });
@@ -368,7 +367,9 @@ fn corrupt_remote_object_is_named_in_the_log_and_never_served() {
         broker.assert_reads_from(next);
     }
     std::fs::write(file, intact).unwrap();
-    until("the repaired object", || broker.fetch(*base).is_ok_and(|one| !one.records.is_empty()));
+    eventually("the repaired object", || {
+        broker.fetch(*base).is_ok_and(|one| !one.records.is_empty())
+    });
     broker.assert_reads_from(0);
     let log = broker.process.stop();
     assert!(log.contains(file.file_name().unwrap().to_str().unwrap()), "{log}");
@@ -386,7 +387,7 @@ fn survives_an_outage(fault: Fault) {
             broker.restart(|_| fake_store(&fake));
         }
         broker.write(15);
-        until("the metric", || {
+        eventually("the metric", || {
             match broker.fetch(0) {
                 Ok(fetched) => assert_eq!(fetched.records, []),
                 Err(error) => assert!(error.is_retriable(), "{error:?}"),
@@ -398,9 +399,9 @@ fn survives_an_outage(fault: Fault) {
     }
     fake.with(|store| store.clear_faults());
     broker.await_eviction();
-    until("the first records", || broker.fetch(0).is_ok_and(|one| !one.records.is_empty()));
+    eventually("the first records", || broker.fetch(0).is_ok_and(|one| !one.records.is_empty()));
     broker.assert_reads_from(0);
-    until("the end of the stall", || broker.metric(STALLED_BY_STORE) == 0.0);
+    eventually("the end of the stall", || broker.metric(STALLED_BY_STORE) == 0.0);
     let output = broker.process.metrics() + &broker.process.stop();
     assert!(!output.contains(SECRET_ACCESS_KEY) && !output.contains("Signature="), "{output}");
 }
@@ -419,9 +420,7 @@ fn nothing_is_lost_while_the_store_denies_access() {
 fn object_store_that_ignores_conditional_writes_is_refused_at_startup() {
     let (fake, dir) = (FakeThread::start(), temporary());
     fake.with(|store| store.set_faults(|_| Some(Fault::IgnoreConditions)));
-    let Err((code, log)) = Logged::try_start(&mut command(dir.path(), &fake_store(&fake))) else {
-        panic!("the broker started");
-    };
+    let StartError { code, log } = command(dir.path(), &fake_store(&fake)).try_start().unwrap_err();
     assert!(code == Some(1) && log.contains("conditional"), "{code:?}: {log}");
     assert!(!log.contains(SECRET_ACCESS_KEY), "{log}");
 }
@@ -456,7 +455,7 @@ fn a_shadow_keeps_a_tiered_topic_local_with_or_without_a_store() {
         for _ in 0..2 {
             source.write(5);
             let end = source.offset(LATEST);
-            until("the shadow", || shadow.list_offset(LATEST).offset == end);
+            eventually("the shadow", || shadow.list_offset(LATEST).offset == end);
         }
         shadow.written.clone_from(&source.written);
         shadow.assert_reads_from(0);
@@ -505,9 +504,7 @@ fn invalid_tiered_storage_broker_settings_fail_startup_with_a_one_line_error() {
         (format!("{store} weir.remote.object.bytes=0"), "weir.remote.object.bytes"),
         ("weir.remote.storage.url=s3://id:hunter2@bucket".to_owned(), "weir.remote.storage.url"),
     ] {
-        let Err((code, log)) = Logged::try_start(&mut command(dir.path(), &settings)) else {
-            panic!("the broker started with {settings}");
-        };
+        let StartError { code, log } = command(dir.path(), &settings).try_start().unwrap_err();
         assert_eq!((code, log.lines().count()), (Some(2), 1), "{log}");
         assert!(log.contains(remedy) && !log.contains("hunter2"), "{log}");
     }

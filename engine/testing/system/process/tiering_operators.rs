@@ -1,17 +1,18 @@
 //! Tests of an operator's mistakes with the object store of a standalone broker, and of the
 //! commands that repair them.
 
-use crate::common::logged::{Logged, temporary};
+use crate::common::temporary;
 use crate::restore::{
-    admin, await_snapshot, await_upload, bucket, end_offset, file_named, flip_bit, kill, names,
-    remote, report, settings, source, weir,
+    admin, await_snapshot, await_upload, bucket, end_offset, file_named, flip_bit, names, remote,
+    report, settings, source, weir,
 };
 use crate::tiered_broker::{
-    EARLIEST_LOCAL, LATEST, TIERED, TieredBroker, command, fake_store, files, until,
+    EARLIEST_LOCAL, LATEST, TIERED, TieredBroker, command, fake_store, files,
 };
 use object_store::fake::{FakeThread, Fault, Operation};
 use serde_json::json;
 use std::path::{Path, PathBuf};
+use testkit::eventually;
 
 const MISMATCH: &str = "weir_remote_partitions_stalled{reason=\"mismatch\"}";
 const PAUSED: &str = "Tiered storage is paused";
@@ -48,12 +49,12 @@ fn wrong_or_missing_object_store_location_pauses_tiering_with_one_warning() {
         let local_start = broker.offset(EARLIEST_LOCAL);
         broker.restart(|home| settings(home, "").replace("/bucket", &format!("/{location}")));
         broker.write(10);
-        until("the stall", || broker.metric(MISMATCH) == 1.0);
+        eventually("the stall", || broker.metric(MISMATCH) == 1.0);
         assert!(
             broker.offset(EARLIEST_LOCAL) <= local_start + 30
                 && files(&home.join(location)).is_empty()
         );
-        until("the message", || broker.process.log().contains(PAUSED));
+        eventually("the message", || broker.process.log().contains(PAUSED));
         let log = broker.process.log();
         let warnings = Vec::from_iter(
             log.lines().filter(|line| line.contains("WARN") && line.contains("remote")),
@@ -72,7 +73,7 @@ fn emptied_object_store_is_used_again_only_after_the_repair_command_from_the_log
     std::fs::rename(home.join("bucket"), home.join("lost")).unwrap();
     broker.restart(|home| settings(home, ""));
     broker.write(10);
-    until("the message", || broker.process.log().contains(PAUSED));
+    eventually("the message", || broker.process.log().contains(PAUSED));
     let log = broker.process.log();
     let repair = log.split("`weir remote ").nth(1).unwrap().split('`').next().unwrap();
     assert!(remote(repair, home, home).0 == 3 && !home.join("bucket").exists());
@@ -84,17 +85,16 @@ fn emptied_object_store_is_used_again_only_after_the_repair_command_from_the_log
 fn a_bucket_without_its_id_object_and_a_log_dir_without_tiering_state_lose_no_record() {
     let (mut broker, home) = evicted("");
     for has_identity in [true, false] {
-        kill(&mut broker);
+        broker.process.kill();
         ["remote", "remote-store"].iter().for_each(|name| remove_local(&home, name));
         if !has_identity {
             let identity = file_named(&home, "identity");
             std::fs::remove_dir_all(identity.with_file_name("cut")).unwrap();
             std::fs::remove_file(identity).unwrap();
         }
-        broker.process = Logged::start(command(&home, &settings(&home, "")));
-        broker.client = broker.process.client();
+        broker.restart(|home| settings(home, ""));
         continues(&mut broker);
-        until("the message", || broker.process.log().contains("`remote` is missing"));
+        eventually("the message", || broker.process.log().contains("`remote` is missing"));
     }
 }
 
@@ -102,12 +102,11 @@ fn a_bucket_without_its_id_object_and_a_log_dir_without_tiering_state_lose_no_re
 /// again. Returns the directory with the copy.
 fn copy_of(broker: &mut TieredBroker, more: &str) -> runtime::fs::TemporaryDir {
     let (home, copy) = (broker.dir.path().to_owned(), temporary());
-    broker.process.terminate();
+    broker.process.stop();
     let copied =
         testkit::Command::new("cp").arg("-a").arg(home.join("data")).arg(copy.path()).status();
     assert!(copied.unwrap().success());
-    broker.process = Logged::start(command(&home, &settings(&home, more)));
-    broker.client = broker.process.client();
+    broker.restart(|home| settings(home, more));
     copy
 }
 
@@ -117,8 +116,8 @@ fn fenced_broker_on_a_cloned_log_dir_marks_no_topic_as_deleted_in_the_bucket() {
     let (mut broker, home) = evicted(AT_ONCE);
     let copy = copy_of(&mut broker, AT_ONCE);
     continues(&mut broker);
-    let clone = Logged::start(command(copy.path(), &settings(&home, AT_ONCE)));
-    until("the fencing", || clone.log().contains("cloned log directory"));
+    let clone = command(copy.path(), &settings(&home, AT_ONCE)).start();
+    eventually("the fencing", || clone.log().contains("cloned log directory"));
     assert_eq!(weir(&format!("topic delete t -b {}", clone.address)).0, 0);
     continues(&mut broker);
     assert!(
@@ -135,9 +134,11 @@ fn a_clone_with_shorter_retention_deletes_no_remote_object_of_the_idle_original_
     let (mut broker, home) = evicted("");
     let copy = copy_of(&mut broker, "remote.log.manager.task.interval.ms=500");
     broker.assert_reads_from(0);
-    let clone = Logged::start(command(copy.path(), &settings(&home, "log.retention.ms=1")));
-    until("the fencing", || clone.log().contains("cloned log directory"));
-    until("the warning", || broker.process.log().contains("Another process uses the object store"));
+    let clone = command(copy.path(), &settings(&home, "log.retention.ms=1")).start();
+    eventually("the fencing", || clone.log().contains("cloned log directory"));
+    eventually("the warning", || {
+        broker.process.log().contains("Another process uses the object store")
+    });
     continues(&mut broker);
 }
 
@@ -149,8 +150,8 @@ fn unmounted_store_volume_gets_no_objects_and_metadata_backup_resumes_on_remount
     std::fs::create_dir(&volume).unwrap();
     admin(&broker, "topic create meanwhile");
     broker.write(10);
-    until("the message", || broker.process.log().contains(PAUSED));
-    until("the stall", || broker.metric(MISMATCH) == 1.0);
+    eventually("the message", || broker.process.log().contains(PAUSED));
+    eventually("the stall", || broker.metric(MISMATCH) == 1.0);
     let log = broker.process.log();
     assert_eq!(files(&volume), [] as [PathBuf; 0], "{log}");
     assert!(!log.contains("discard"), "{log}");
@@ -167,8 +168,10 @@ fn restore_rehearsal_recovers_a_deleted_topic_without_changing_the_bucket() {
     await_upload(&mut old, last);
     admin(&old, "topic delete t");
     let dry_run = || report("restore --dry-run", &home, &home.join("unused"), 0);
-    until("the marker", || names(&dry_run(), "not_restored", "restorable_topics") != json!(null));
-    kill(&mut old);
+    eventually("the marker", || {
+        names(&dry_run(), "not_restored", "restorable_topics") != json!(null)
+    });
+    old.process.kill();
     let before = bucket(&home);
     let mut new = TieredBroker::start(|target| {
         let result = report("restore --rehearse --undelete-topic t", &home, target, 0);
@@ -178,10 +181,9 @@ fn restore_rehearsal_recovers_a_deleted_topic_without_changing_the_bucket() {
     new.written = old.written.clone();
     continues(&mut new);
     admin(&new, "topic delete t");
-    until("the purge", || new.process.log().contains("Removed the objects"));
+    eventually("the purge", || new.process.log().contains("Removed the objects"));
     assert!(bucket(&home) == before);
-    old.process = Logged::start(command(&home, &settings(&home, "")));
-    old.client = old.process.client();
+    old.restart(|home| settings(home, ""));
     assert_eq!(old.create("t", TIERED), Ok(()));
     old.written.clear();
     continues(&mut old);
@@ -195,7 +197,7 @@ fn remote_repair_rebuilds_a_lost_manifest_and_skips_lost_offsets_only_on_request
     assert_eq!(repair("--deep", 0), json!([]));
     std::fs::remove_file(file_named(&home, "head")).unwrap();
     broker.restart(|home| settings(home, ""));
-    until("the stall", || broker.metric(MISMATCH) == 1.0);
+    eventually("the stall", || broker.metric(MISMATCH) == 1.0);
     assert_eq!(repair("", 3)[0]["kind"], "rebuild_head");
     repair("--execute", 0);
     continues(&mut broker);
@@ -221,7 +223,7 @@ fn remote_repair_plans_again_after_a_conflict_and_gives_up_on_endless_conflicts(
     assert_eq!(broker.create("t", TIERED), Ok(()));
     broker.write(20);
     broker.await_eviction();
-    kill(&mut broker);
+    broker.process.kill();
     let flags = fake.settings("tests").into_iter().map(|(key, value)| format!("--{key}={value}"));
     let line = format!("remote repair --execute {}", Vec::from_iter(flags).join(" "));
     for (mut conflicts, expected) in [(2, 0), (u32::MAX, 1)] {
@@ -250,14 +252,13 @@ fn log_truncated_by_repair_continues_at_the_end_offset_of_its_uploaded_records()
     assert_eq!(broker.alter("local.retention.bytes=-2"), Ok(()));
     broker.write(10);
     await_upload(&mut broker, 99);
-    broker.process.terminate();
+    broker.process.stop();
     let is_segment = |path: &PathBuf| path.ends_with(format!("{:020}.log", 30));
     flip_bit(&files(&home.join("data")).into_iter().find(is_segment).unwrap(), |_| 3000);
     let (code, out, error) = weir(&format!("repair {}/data --truncate", home.display()));
     assert_eq!(code, 0, "{out}{error}");
-    broker.process = Logged::start(command(home, &settings(home, "")));
-    broker.client = broker.process.client();
-    until("a leader", || broker.list_offset(LATEST).error_code == 0);
+    broker.restart(|home| settings(home, ""));
+    eventually("a leader", || broker.list_offset(LATEST).error_code == 0);
     assert_eq!(broker.offset(LATEST), 100);
     broker.write(10);
     await_upload(&mut broker, 150);

@@ -4,10 +4,10 @@
 // The test client waits on the real clock.
 
 use crate::common::sharer::{ShareConsumer, acknowledgement, acquired, set_group_config};
-use crate::common::{Broker, Client, body};
+use crate::common::{BrokerExt, Client, WEIR, body, start_broker};
 use model::record_batch::BatchBuilder;
 use model::{Compression, ErrorCode, Producer, ProducerId, RecordBatch, TopicRef};
-use std::time::{Duration, Instant};
+use testkit::eventually;
 use wire::ApiKey;
 use wire::fetch::{self, FetchLimits, FetchPosition};
 use wire::messages::{
@@ -43,7 +43,7 @@ pub(crate) trait Transactional {
 
 impl Transactional for Client {
     fn init(&mut self, id: Option<&str>) -> Result<Producer, ErrorCode> {
-        for _ in 0..100 {
+        eventually("the coordinator is ready", || {
             let request = InitProducerIdRequest {
                 transactional_id: id.map(str::to_owned),
                 transaction_timeout_ms: 10_000,
@@ -53,15 +53,12 @@ impl Transactional for Client {
             match ErrorCode::from_code(response.error_code) {
                 ErrorCode::None => {
                     let id = ProducerId(response.producer_id);
-                    return Ok(Producer { id, epoch: response.producer_epoch });
+                    Some(Ok(Producer { id, epoch: response.producer_epoch }))
                 }
-                ErrorCode::ConcurrentTransactions | ErrorCode::CoordinatorLoadInProgress => {
-                    std::thread::sleep(Duration::from_millis(20));
-                }
-                error => return Err(error),
+                ErrorCode::ConcurrentTransactions | ErrorCode::CoordinatorLoadInProgress => None,
+                error => Some(Err(error)),
             }
-        }
-        Err(ErrorCode::ConcurrentTransactions)
+        })
     }
 
     fn write(&mut self, version: i16, id: &str, partition: i32, batch: &[u8]) -> (ErrorCode, i64) {
@@ -151,7 +148,7 @@ fn error(response: &EndTxnResponse) -> ErrorCode {
 
 #[test]
 fn retried_batch_is_deduplicated_before_and_after_sigkill() {
-    let mut broker = Broker::start(&[]);
+    let mut broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 1);
     let producer = client.init(None).unwrap();
@@ -177,7 +174,7 @@ fn retried_batch_is_deduplicated_before_and_after_sigkill() {
 
 #[test]
 fn kip_890_is_advertised_and_bumps_epoch_with_each_transaction() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 2);
     let frame = client.frame(ApiKey::ApiVersions, 4, |out| {
@@ -213,7 +210,7 @@ fn kip_890_is_advertised_and_bumps_epoch_with_each_transaction() {
 /// A standalone broker becomes the first node of a KRaft cluster and keeps its transaction state.
 #[test]
 fn transactions_survive_conversion_from_standalone_to_cluster() {
-    let mut broker = Broker::start(&[]);
+    let mut broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 2);
     let mut producer = client.init(Some("x")).unwrap();
@@ -228,26 +225,22 @@ fn transactions_survive_conversion_from_standalone_to_cluster() {
     broker.kill_and_restart_with(&["--process.roles=broker,controller", "--node.id=1"]);
     let mut client = broker.client();
     // The new coordinator completes the transaction that was open, and its markers are not fenced.
-    let until = Instant::now() + Duration::from_secs(30);
-    let ends = |client: &mut Client| client.end(5, "x", producer, true).error_code == 0;
-    while !(ends(&mut client) && client.visible(0) == 6) && Instant::now() < until {
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    eventually("the transaction is committed", || {
+        client.end(5, "x", producer, true).error_code == 0 && client.visible(0) == 6
+    });
     assert_eq!((client.visible(0), client.end_offset(0, true)), (6, 12));
     assert!(client.init(None).unwrap().id > plain.id, "producer IDs are not reused");
     // On the second start as a cluster, no transaction state of the standalone broker is imported.
     broker.kill_and_restart();
     let mut client = broker.client();
     // The broker accepts requests shortly before it becomes the partition's leader.
-    while client.visible(0) < 6 && Instant::now() < until {
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    eventually("the broker leads", || client.visible(0) >= 6);
     assert_eq!((client.visible(0), client.end_offset(0, true)), (6, 12));
 }
 
 #[test]
 fn open_transaction_and_its_pending_offsets_survive_sigkill() {
-    let mut broker = Broker::start(&[]);
+    let mut broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 1);
     let producer = client.init(Some("x")).unwrap();
@@ -303,7 +296,7 @@ fn open_transaction_and_its_pending_offsets_survive_sigkill() {
 
 #[test]
 fn open_transaction_is_aborted_by_new_producer_or_timeout() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 1);
     let old = client.init(Some("x")).unwrap();
@@ -326,18 +319,16 @@ fn open_transaction_is_aborted_by_new_producer_or_timeout() {
     let slow: InitProducerIdResponse = client.call(&request, 5);
     let slow = Producer { id: ProducerId(slow.producer_id), epoch: slow.producer_epoch };
     assert_eq!(client.write(12, "slow", 0, &batch(slow, 0, 3, true)).0, ErrorCode::None);
-    let until = Instant::now() + Duration::from_secs(10);
-    while client.end_offset(0, true) < client.end_offset(0, false) {
-        assert!(Instant::now() < until, "the transaction stays open");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    eventually("the transaction is aborted", || {
+        client.end_offset(0, true) >= client.end_offset(0, false)
+    });
     assert_eq!(error(&client.end(3, "slow", slow, true)), ErrorCode::ProducerFenced);
     assert_eq!(client.visible(0), 0);
 }
 
 #[test]
 fn invalid_transactional_requests_do_not_affect_other_transactions() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 2);
     let good = client.init(Some("good")).unwrap();
@@ -405,11 +396,11 @@ fn invalid_transactional_requests_do_not_affect_other_transactions() {
 
 #[test]
 fn transaction_commands_list_describe_and_abort() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 1);
     let weir = |args: &[&str]| {
-        let mut command = testkit::Command::new(env!("CARGO_BIN_EXE_weir"));
+        let mut command = testkit::Command::new(WEIR);
         let output = command.args(args).args(["--bootstrap-server", &broker.address]).output();
         let output = output.unwrap();
         let text = String::from_utf8_lossy(&output.stdout).into_owned()
@@ -445,7 +436,7 @@ fn transaction_commands_list_describe_and_abort() {
 
 #[test]
 fn compacted_topic_keeps_latest_value_of_each_key_across_sigkill() {
-    let mut broker = Broker::start(&["--log.cleaner.backoff.ms", "50"]);
+    let mut broker = start_broker(&["--log.cleaner.backoff.ms", "50"]);
     let mut client = broker.client();
     let config = |name: &str, value: &str| CreatableTopicConfig {
         name: name.to_owned(),
@@ -488,18 +479,13 @@ fn compacted_topic_keeps_latest_value_of_each_key_across_sigkill() {
     };
     for _ in 0..4 {
         let sent = round(&mut client);
-        let until = Instant::now() + Duration::from_secs(20);
-        loop {
+        eventually("the topic is compacted", || {
             let (records, newest) = found(&mut client);
             let expected = |key: u8| sent - 50 + u64::from(key);
             assert!(newest.iter().all(|(key, value)| *value == expected(*key)), "{newest:?}");
             assert_eq!(newest.len(), 50);
-            if records < sent / 2 {
-                break;
-            }
-            assert!(Instant::now() < until, "{records} records of {sent} are left");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            (records < sent / 2).then_some(()).ok_or((records, sent))
+        });
         assert_eq!(client.end_offset(0, false), sent as i64);
         broker.kill_and_restart();
         client = broker.client();
@@ -514,7 +500,7 @@ fn compacted_topic_keeps_latest_value_of_each_key_across_sigkill() {
 /// transactions.
 #[test]
 fn read_committed_share_group_acquires_only_committed_records() {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     let mut client = broker.client();
     client.create("t", 1);
     for (name, value) in

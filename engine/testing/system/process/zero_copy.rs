@@ -2,10 +2,11 @@
 
 use crate::monitoring::{page, sum};
 use crate::produce_consume::text;
-use crate::three_nodes::ThreeNodes;
-use crate::tiered_broker::{TieredBroker, until};
+use crate::three_nodes::three_nodes;
+use crate::tiered_broker::TieredBroker;
 use model::Compression;
 use model::record_batch::BatchBuilder;
+use testkit::eventually;
 use testkit::seccomp::Filter;
 
 const SPLICED: &str = "weir_io_spliced_bytes_total";
@@ -55,13 +56,13 @@ fn fetches_copy_instead_of_splicing_when_seccomp_would_kill_the_broker_for_minco
 
 #[test]
 fn a_follower_catches_up_from_the_page_cache() {
-    let mut nodes = ThreeNodes::start(&[]);
+    let mut cluster = three_nodes(&[]);
     let lines = lines();
-    nodes.kill(2);
-    let at = nodes.brokers[..2].join(",");
+    cluster.kill(2);
+    let at = format!("{},{}", cluster.nodes[0].address, cluster.nodes[1].address);
     text(&at, "produce t", &lines);
-    nodes.restart(2);
-    let spliced = |node: usize| sum(&page(nodes.metrics[node], "/metrics"), SPLICED);
-    until("the follower has caught up", || spliced(0) + spliced(1) > 2e6);
+    cluster.nodes[2].restart();
+    let spliced = |node: usize| sum(&page(&cluster.nodes[node], "/metrics"), SPLICED);
+    eventually("the follower has caught up", || spliced(0) + spliced(1) > 2e6);
     assert!(text(&at, "consume t", "") == lines);
 }

@@ -4,11 +4,11 @@ use super::fixture::{
     BINARY_BYTES, Console, EXPLANATION, LARGE, MARKUP, broker_with_data, first_timestamp,
     produce_order,
 };
-use crate::common::{Broker, free_port};
+use crate::common::{BrokerExt, WEIR, start_broker};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::TcpStream;
-use testkit::Command;
+use testkit::{Command, free_address};
 
 fn named<'a>(rows: &'a Value, name: &str) -> &'a Value {
     rows.as_array().unwrap().iter().find(|row| row["name"] == name).expect(name)
@@ -118,7 +118,7 @@ fn console_api_pages_searches_tails_and_exports_records() {
 
 #[test]
 fn invalid_console_queries_get_an_error_message_and_create_no_topic_or_group() {
-    let broker = Broker::start(&["--auto.create.topics.enable", "true"]);
+    let broker = start_broker(&["--auto.create.topics.enable", "true"]);
     broker.client().create("t", 1);
     let console = Console::start(&broker.address);
     console.until("/api/cluster", is_connected);
@@ -150,7 +150,7 @@ fn invalid_console_queries_get_an_error_message_and_create_no_topic_or_group() {
 
 #[test]
 fn console_serves_only_same_origin_localhost_reads_even_with_600_idle_connections() {
-    let bootstrap = format!("127.0.0.1:{}", free_port());
+    let bootstrap = free_address();
     let mut console = Console::start(&bootstrap);
     let mut idle: Vec<_> =
         (0..600).map(|_| TcpStream::connect(&console.address).unwrap()).collect();
@@ -180,9 +180,9 @@ fn console_serves_only_same_origin_localhost_reads_even_with_600_idle_connection
     assert!(cluster["status"]["error"].as_str().unwrap().contains(&bootstrap), "{cluster}");
 
     let args = ["ui", "--listen", &console.address, "-b", &bootstrap];
-    let output = Command::new(env!("CARGO_BIN_EXE_weir")).args(args).output().unwrap();
+    let output = Command::new(WEIR).args(args).output().unwrap();
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(1) && error.contains("--listen"), "{error}");
-    runtime::process::terminate(console.child.id());
-    assert!(console.child.wait().unwrap().success());
+    console.child.signal("TERM").unwrap();
+    assert!(console.child.exit_status().unwrap().success());
 }

@@ -1,12 +1,12 @@
 //! Headless Chromium, driven by the DevTools protocol over a pipe.
 
-use super::fixture::eventually;
+use crate::common::temporary;
 use runtime::fs::TemporaryDir;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::MetadataExt;
 use std::process::{Child, ChildStdout, Stdio};
-use testkit::Command;
+use testkit::{Command, eventually, unavailable};
 
 const FLAGS: &str = "--headless --disable-gpu --disable-quic --no-first-run --disable-sync \
                      --disable-background-networking --disable-component-update \
@@ -28,13 +28,15 @@ pub(super) struct Browser {
 }
 
 impl Browser {
-    /// Starts headless Chromium with one blank tab. Returns `None` if `chromium` is not on the
-    /// PATH.
-    pub(super) fn start() -> Option<Self> {
-        let path = std::env::var_os("PATH")?;
+    /// Starts headless Chromium with one blank tab. The test ends as [`unavailable`] if `chromium`
+    /// is not on the PATH.
+    pub(super) fn start() -> Self {
+        let path = std::env::var_os("PATH").unwrap_or_default();
         let mut programs = std::env::split_paths(&path).map(|dir| dir.join("chromium"));
-        let program = programs.find(|program| program.is_file())?;
-        let profile = TemporaryDir::new(&std::env::temp_dir(), "weir-browser").unwrap();
+        let program = programs
+            .find(|program| program.is_file())
+            .unwrap_or_else(|| unavailable("chromium is not installed"));
+        let profile = temporary();
         let is_root = profile.path().metadata().unwrap().uid() == 0;
         // Chromium reads commands from descriptor 3 and writes responses to descriptor 4.
         let mut child = Command::new("sh")
@@ -57,7 +59,7 @@ impl Browser {
         browser.tab = browser.call("Target.attachToTarget", attach)["sessionId"].take();
         browser.call("Runtime.enable", json!({}));
         browser.call("Log.enable", json!({}));
-        Some(browser)
+        browser
     }
 
     pub(super) fn call(&mut self, method: &str, params: Value) -> Value {
@@ -95,12 +97,12 @@ impl Browser {
 
     /// Runs a script as soon as the elements that it uses exist.
     pub(super) fn run(&mut self, script: &str) -> Value {
-        eventually(|| self.evaluate(script))
+        eventually("the script runs", || self.evaluate(script))
     }
 
     /// Waits until the visible text of the page contains every string in `texts`.
     pub(super) fn shows(&mut self, texts: &[&str]) {
-        eventually(|| {
+        eventually("the page shows the texts", || {
             let page = self.evaluate("document.body.innerText")?;
             let page = page.as_str().unwrap_or_default();
             match texts.iter().find(|text| !page.contains(**text)) {

@@ -2,7 +2,7 @@
 
 use super::browser::Browser;
 use super::fixture::{AS_TEXT, Console, MARKUP, produce};
-use crate::common::{Broker, free_port};
+use crate::common::{BrokerExt, start_broker};
 use crate::produce_consume::{Running, bytes, text};
 use model::Compression;
 use model::record_batch::BatchBuilder;
@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::sync::mpsc::{Receiver, channel};
+use testkit::{Broker, free_port};
 
 fn schema_at(path: &str) -> Option<Value> {
     let order = r#"{"type":"record","name":"Order","fields":[{"name":"total","type":"long"},
@@ -54,8 +55,8 @@ fn registry() -> (String, Receiver<String>) {
 /// Starts a broker whose topic `t` has records with keys of type long: Avro, Protobuf, JSON Schema,
 /// a deep schema, an unknown schema twice, and plain text.
 fn broker_with_records() -> Broker {
-    let broker = Broker::start(&[]);
-    let client = &mut broker.client().with_long_timeout();
+    let broker = start_broker(&[]);
+    let client = &mut broker.client();
     client.create("t", 1);
     let framed = |id: u8, payload: &[u8]| [&[0, 0, 0, 0, id], payload].concat();
     let avro = [&[20, 2 * MARKUP.len() as u8], MARKUP.as_bytes()].concat();
@@ -118,7 +119,7 @@ fn consume_prints_decoded_records_and_the_others_as_raw_bytes_with_a_warning() {
 
 #[test]
 fn data_at_the_nesting_limit_overflows_the_stack_of_neither_consume_nor_the_console() {
-    let (broker, (url, _)) = (Broker::start(&[]), registry());
+    let (broker, (url, _)) = (start_broker(&[]), registry());
     let value = [&[0, 0, 0, 0, 5][..], &[2; 100_000], b"\n"].concat();
     text(&broker.address, "topic create t -p 1", "");
     bytes(&broker.address, "produce t", &value);
@@ -147,10 +148,14 @@ fn console_decodes_records_filters_them_by_field_and_shows_failures_with_their_r
     assert!(stopped("key>0").contains("Weir-Stopped: end"));
     assert_eq!(offsets("filter=key=1700000000000").0, "6");
     assert_eq!(console.get("/api/records?topic=t&filter=total").0, 400);
+}
 
-    let Some(mut browser) = Browser::start() else {
-        return println!("skipped: chromium is not installed");
-    };
+#[test]
+#[ignore = "needs chromium: cargo xtask check"]
+fn records_page_shows_decoded_records_and_failures_with_their_reason() {
+    let (mut browser, broker, (url, _)) = (Browser::start(), broker_with_records(), registry());
+    let console = Console::start_with(&broker.address, &["--schema-registry", &url]);
+    console.until("/api/records?topic=t", |body| body["records"][6].is_object());
     browser.call(
         "Page.navigate",
         json!({ "url": format!("http://{}/#/records?topic=t", console.address) }),

@@ -1,14 +1,13 @@
 //! A running console, and a broker with records and groups for it to show.
 
-use crate::common::{Broker, Client, free_port};
+use crate::common::{BrokerExt, Client, WEIR, start_broker};
 use model::Compression;
 use model::record_batch::BatchBuilder;
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
-use testkit::Command;
+use std::process::Stdio;
+use testkit::{Broker, Command, HANG_TIMEOUT, Process, eventually, free_port};
 use wire::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, OffsetCommitPartition,
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
@@ -27,21 +26,8 @@ pub(super) const BINARY_BYTES: usize = 1024 * 1024;
 pub(super) const EXPLANATION: &str =
     "billing is 3 h behind: 0/s in, 0/s out, 3 of 5 partitions have no consumer";
 
-/// Repeats `attempt` until it succeeds, and panics with its last error after 60 s. The timeout only
-/// ends a test that has failed.
-pub(super) fn eventually<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        match attempt() {
-            Ok(value) => return value,
-            Err(last) => assert!(Instant::now() < deadline, "{last}"),
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 pub(super) struct Console {
-    pub(super) child: Child,
+    pub(super) child: Process,
     pub(super) address: String,
 }
 
@@ -51,12 +37,12 @@ impl Console {
     }
 
     pub(super) fn start_with(bootstrap: &str, flags: &[&str]) -> Self {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_weir"))
+        let mut command = Command::new(WEIR);
+        command
             .args(["ui", "--listen", "127.0.0.1:0", "--interval", "200ms", "-b", bootstrap])
             .args(flags)
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+            .stdout(Stdio::piped());
+        let mut child = Process::spawn(&mut command).unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
         let address = line.split('/').nth(2).expect("the console prints its URL").to_owned();
@@ -66,7 +52,7 @@ impl Console {
     /// Sends a request head, and returns the status, the head and the body of the response.
     pub(super) fn exchange(&self, head: &str) -> (u16, String, String) {
         let mut stream = TcpStream::connect(&self.address).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
         stream.write_all(format!("{head}\r\n\r\n").as_bytes()).unwrap();
         let mut response = String::new();
         stream.read_to_string(&mut response).unwrap();
@@ -84,17 +70,10 @@ impl Console {
 
     /// Polls `path` until its JSON response satisfies `condition`, and returns that response.
     pub(super) fn until(&self, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
-        eventually(|| {
+        eventually(path, || {
             let body = self.json(path);
-            if condition(&body) { Ok(body) } else { Err(format!("{path}: {body}")) }
+            if condition(&body) { Ok(body) } else { Err(body.to_string()) }
         })
-    }
-}
-
-impl Drop for Console {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -142,8 +121,8 @@ fn commit(client: &mut Client, group: &str, topic: &str, offsets: &[i64]) {
 /// second group has HTML markup as its name.
 pub(super) fn broker_with_data() -> Broker {
     let listeners = format!("PLAINTEXT://127.0.0.1:{}", free_port());
-    let broker = Broker::start(&["--listeners", &listeners, "--message.max.bytes", "2097152"]);
-    let client = &mut broker.client().with_long_timeout();
+    let broker = start_broker(&["--listeners", &listeners, "--message.max.bytes", "2097152"]);
+    let client = &mut broker.client();
     client.create("orders", 3);
     client.create("odd", 2);
     (0..30).for_each(|number| produce_order(client, number));

@@ -1,17 +1,15 @@
 //! The page of the console as headless Chromium renders it.
 
 use super::browser::Browser;
-use super::fixture::{
-    AS_TEXT, Console, EXPLANATION, LARGE, broker_with_data, eventually, produce_order,
-};
+use super::fixture::{AS_TEXT, Console, EXPLANATION, LARGE, broker_with_data, produce_order};
+use crate::common::BrokerExt;
 use serde_json::json;
+use testkit::eventually;
 
 #[test]
+#[ignore = "needs chromium: cargo xtask check"]
 fn console_page_explains_lag_shows_html_as_text_and_recovers_after_a_broker_outage() {
-    let Some(mut browser) = Browser::start() else {
-        println!("skipped: chromium is not installed");
-        return;
-    };
+    let mut browser = Browser::start();
     let mut broker = broker_with_data();
     let console = Console::start(&broker.address);
     let phone = json!({ "width": 390, "height": 800, "deviceScaleFactor": 1, "mobile": false });
@@ -39,10 +37,10 @@ fn console_page_explains_lag_shows_html_as_text_and_recovers_after_a_broker_outa
         );
     }
 
-    broker.child.kill().unwrap();
+    broker.kill();
     browser.shows(&["The cluster is unreachable", "cannot reach broker", "The data below is from"]);
     broker.kill_and_restart();
-    eventually(|| match browser.evaluate("$('#banner').innerText")? {
+    eventually("the banner is gone", || match browser.evaluate("$('#banner').innerText")? {
         banner if banner == "" => Ok(()),
         banner => Err(banner.to_string()),
     });

@@ -2,12 +2,12 @@
 
 use super::browser::Browser;
 use super::fixture::{AS_TEXT, Console, MARKUP};
-use crate::common::{Broker, free_port};
+use crate::common::{WEIR, start_broker};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::process::Output;
-use testkit::Command;
+use testkit::{Broker, Command, free_address};
 
 /// Starts a mock HTTP server and returns its address. It responds to its nth request with
 /// `page(n)`, counting from 0.
@@ -45,11 +45,11 @@ fn broker_page(number: usize) -> String {
 }
 
 fn weir(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_weir")).args(arguments).output().unwrap()
+    Command::new(WEIR).args(arguments).output().unwrap()
 }
 
 fn broker_with_quotas() -> Broker {
-    let broker = Broker::start(&[]);
+    let broker = start_broker(&[]);
     for arguments in [
         ["--user", "alice", "consumer_byte_rate=10MiB"],
         ["--client-id", MARKUP, "producer_byte_rate=1KiB"],
@@ -62,14 +62,14 @@ fn broker_with_quotas() -> Broker {
 }
 
 fn broker_that_denies_everything() -> Broker {
-    Broker::start(&["--authorizer.class.name", "StandardAuthorizer"])
+    start_broker(&["--authorizer.class.name", "StandardAuthorizer"])
 }
 
 #[test]
 fn console_reports_quotas_and_throttle_times_even_if_some_metrics_addresses_fail() {
     let broker = broker_with_quotas();
     let (good, other) = (metrics_server(broker_page), metrics_server(|_| "up 1\n".to_owned()));
-    let closed = format!("127.0.0.1:{}", free_port());
+    let closed = free_address();
     let addresses = format!("{good},{other},{closed}");
     let console = Console::start_with(&broker.address, &["--metrics-address", &addresses]);
     let of = |body: &Value, address: &str| {
@@ -113,11 +113,9 @@ fn console_reports_denied_quota_access_as_an_error_and_guesses_no_metrics_addres
 }
 
 #[test]
+#[ignore = "needs chromium: cargo xtask check"]
 fn quotas_page_escapes_client_ids_and_explains_acl_denial_and_missing_metrics_address() {
-    let Some(mut browser) = Browser::start() else {
-        println!("skipped: chromium is not installed");
-        return;
-    };
+    let mut browser = Browser::start();
     let (broker, metrics) = (broker_with_quotas(), metrics_server(broker_page));
     let console = Console::start_with(&broker.address, &["--metrics-address", &metrics]);
     let page = |console: &Console| json!({ "url": format!("http://{}/#/quotas", console.address) });

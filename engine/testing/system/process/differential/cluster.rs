@@ -4,9 +4,9 @@
 use super::answer::{ClusterSpecifics, differences, normalize};
 use super::{known, without_names};
 use crate::common::{Client, batch};
-use crate::produce_consume::until;
-use crate::three_nodes::ThreeNodes;
+use crate::three_nodes::three_nodes;
 use std::collections::{BTreeMap, BTreeSet};
+use testkit::{HANG_TIMEOUT, eventually};
 use wire::messages::*;
 
 const ROUNDS: usize = 20;
@@ -22,10 +22,6 @@ struct Nodes {
     admin: Client,
     brokers: [Client; 3],
     observed: Observed,
-}
-
-fn connect(address: &str) -> Client {
-    Client::connect(address).with_long_timeout()
 }
 
 fn metadata(client: &mut Client, topic: &str, creates: bool) -> MetadataResponse {
@@ -57,6 +53,7 @@ impl Nodes {
     ) {
         let frame = self.admin.frame(Q::KEY, version, |out| request.encode(out, version));
         self.admin.send(&frame);
+        // The probes have no pause, because they must see the states during the change.
         let began = std::time::Instant::now();
         loop {
             let mut is_settled = true;
@@ -86,7 +83,7 @@ impl Nodes {
             if is_settled {
                 break;
             }
-            assert!(began.elapsed().as_secs() < 120, "{topic} is never {moment}");
+            assert!(began.elapsed() < HANG_TIMEOUT, "{topic} is never {moment}");
         }
         self.admin.receive().unwrap();
         for (id, broker) in (1..).zip(&mut self.brokers) {
@@ -133,20 +130,20 @@ impl Nodes {
 
 fn observe(brokers: [&str; 3], controller: &str) -> Observed {
     for address in brokers {
-        until("three brokers are unfenced", || {
-            metadata(&mut connect(address), "t", false).brokers.len() == 3
+        eventually("three brokers are unfenced", || {
+            metadata(&mut Client::connect(address), "t", false).brokers.len() == 3
         });
     }
     let mut nodes = Nodes {
-        admin: connect(brokers[0]),
-        brokers: brokers.map(connect),
+        admin: Client::connect(brokers[0]),
+        brokers: brokers.map(Client::connect),
         observed: Observed::new(),
     };
     (0..ROUNDS).for_each(|round| nodes.life_of_a_topic(&format!("life-{round}")));
     let Nodes { mut admin, mut observed, .. } = nodes;
     let created = metadata(&mut admin, "automatic", true).topics.remove(0);
     observed.insert(("Metadata", "automatic creation".to_owned()), format!("{created:#?}"));
-    for (role, mut client) in [("broker", admin), ("controller", connect(controller))] {
+    for (role, mut client) in [("broker", admin), ("controller", Client::connect(controller))] {
         let response: ApiVersionsResponse = client.call(&ApiVersionsRequest::default(), 0);
         for ApiVersion { api_key, min_version, max_version } in response.api_keys {
             observed.insert(
@@ -169,8 +166,9 @@ fn three_nodes_match_three_kafka_nodes() {
         panic!("{kafka}")
     };
     let theirs = observe([one, two, three], controller);
-    let nodes = ThreeNodes::start(&[]);
-    let ours = observe(nodes.brokers.each_ref().map(String::as_str), &nodes.controllers[0]);
+    let cluster = three_nodes(&[]);
+    let ours =
+        observe([0, 1, 2].map(|index| &*cluster.nodes[index].address), &cluster.controllers[0]);
     let (known, mut unlisted) = (known(), Vec::new());
     for key @ (api, situation) in theirs.keys().chain(ours.keys()).collect::<BTreeSet<_>>() {
         let [theirs, ours] = [&theirs, &ours].map(|side| {

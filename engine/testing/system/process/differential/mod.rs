@@ -10,11 +10,12 @@ mod newer_groups;
 mod requests;
 mod sequences;
 
-use crate::common::{Broker, Client};
+use crate::common::{Client, start_broker};
 use answer::{ClusterSpecifics, differences};
 use requests::{Generator, TestRequest};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use testkit::{eventually, free_address};
 use wire::messages::{
     ApiVersionsRequest, ApiVersionsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
     FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, MetadataResponse,
@@ -44,10 +45,15 @@ pub(crate) struct Side {
     pub(crate) first_epoch: i32,
 }
 
+/// Connects with a short timeout, because Kafka never responds to some invalid requests.
+fn connect(address: &str) -> Client {
+    Client::connect(address).with_timeout(Duration::from_secs(10))
+}
+
 impl Side {
     fn new(address: &str, first_epoch: i32) -> Self {
         Self {
-            client: Client::connect(address),
+            client: connect(address),
             address: address.to_owned(),
             admin: None,
             topics: BTreeMap::new(),
@@ -62,13 +68,13 @@ impl Side {
     /// Sends all further requests to the listener at `address`, as a user who is subject to ACLs.
     fn switch_to_acl_user(&mut self, address: &str) {
         address.clone_into(&mut self.address);
-        self.admin = Some(std::mem::replace(&mut self.client, Client::connect(address)));
+        self.admin = Some(std::mem::replace(&mut self.client, connect(address)));
         self.reconnect();
     }
 
     /// Opens a new connection. The broker may close the old one in reply to an invalid request.
     pub(crate) fn reconnect(&mut self) {
-        self.client = Client::connect(&self.address);
+        self.client = connect(&self.address);
         if self.admin.is_some() {
             assert_eq!(
                 self.client.authenticate(acls::USER.0, acls::USER.1),
@@ -84,7 +90,7 @@ impl Side {
     /// Waits until the broker has fully started. Until then, it may accept connections without
     /// responding, or know no controller.
     fn wait_until_ready(&mut self) {
-        for _ in 0..300 {
+        eventually("the broker serves", || {
             let all = MetadataRequest { topics: None, ..Default::default() };
             let frame = self.client.frame(wire::ApiKey::Metadata, 9, |out| {
                 wire::messages::Message::encode(&all, out, 9)
@@ -92,18 +98,13 @@ impl Side {
             self.client.send(&frame);
             let Some(payload) = self.client.receive() else {
                 self.reconnect();
-                std::thread::sleep(Duration::from_millis(200));
-                continue;
+                return false;
             };
             let mut body = crate::common::body(&payload, wire::ApiKey::Metadata, 9);
             let response =
                 <MetadataResponse as wire::messages::Message>::decode(&mut body, 9).unwrap();
-            if response.controller_id >= 0 && !response.brokers.is_empty() {
-                return;
-            }
-            std::thread::sleep(Duration::from_millis(200));
-        }
-        panic!("{} does not serve", self.address);
+            response.controller_id >= 0 && !response.brokers.is_empty()
+        });
     }
 
     /// Triggers creation of the internal topics and waits until the coordinators are available.
@@ -115,13 +116,10 @@ impl Side {
                     coordinator_keys: vec![name.to_owned()],
                     ..Default::default()
                 };
-                for _ in 0..100 {
+                eventually("the coordinator is available", || {
                     let found: FindCoordinatorResponse = self.client.call(&request, 4);
-                    if found.coordinators[0].error_code == 0 {
-                        break;
-                    }
-                    std::thread::sleep(Duration::from_millis(100));
-                }
+                    found.coordinators[0].error_code == 0
+                });
             }
         }
         std::thread::sleep(Duration::from_secs(1));
@@ -269,7 +267,7 @@ fn responses_match_apache_kafka() {
         "--group.streams.initial.rebalance.delay.ms",
         "0",
     ];
-    let broker = Broker::start(&[&settings[..], &acl_args].concat());
+    let broker = start_broker(&[&settings[..], &acl_args].concat());
     let mut theirs = Side::new(&kafka, 0);
     let mut ours = Side::new(&broker.address, 1);
     let served = |side: &mut Side| -> BTreeMap<i16, (i16, i16)> {
@@ -353,10 +351,6 @@ fn responses_match_apache_kafka() {
         println!("{api}: {line}: {count} times, first in {first}");
     }
     assert!(found.is_empty(), "seed {seed}: {} differences from Kafka are not listed", found.len());
-}
-
-fn free_address() -> String {
-    format!("127.0.0.1:{}", crate::common::free_port())
 }
 
 fn compare(responses: &[String; 2], theirs: &Side, ours: &Side) -> Vec<String> {
