@@ -29,13 +29,13 @@ const PARTITIONS: i32 = 4;
 
 /// An in-process broker with a single client, so that nothing else affects its work. It runs until
 /// the process exits.
-struct Broker {
+struct InProcessBroker {
     client: Client,
     metrics: SocketAddr,
     _dir: TemporaryDir,
 }
 
-impl Broker {
+impl InProcessBroker {
     fn start(shards: &str, active_min: &str) -> Self {
         let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-counts").expect("a directory");
         // Use a dedicated loopback address, because on 127.0.0.1 another process could take the
@@ -80,12 +80,13 @@ impl Broker {
 }
 
 fn main() {
-    let mut one = Broker::start("1", "1");
+    let mut one = InProcessBroker::start("1", "1");
     of_one_shard(&mut one.client);
     of_a_second_reader(&mut one.client);
-    of_two_shards(&mut Broker::start("2", "2"));
+    of_two_shards(&mut InProcessBroker::start("2", "2"));
     shard_counts::check(|shards| {
-        let Broker { client, _dir: dir, .. } = Broker::start(&shards.to_string(), "1");
+        let InProcessBroker { client, _dir: dir, .. } =
+            InProcessBroker::start(&shards.to_string(), "1");
         (client, dir)
     });
     change_counts::check();
@@ -156,7 +157,7 @@ fn disk_read_bytes() -> u64 {
 
 /// Produces small batches and fetches each immediately. Whichever shard has the connection, the
 /// other shard owns half of the partitions.
-fn of_two_shards(broker: &mut Broker) {
+fn of_two_shards(broker: &mut InProcessBroker) {
     let (records, mut ends) = (batch(25, 100), [0; PARTITIONS as usize]);
     for (name, acks) in [("acks=1", 1), ("acks=all", -1)] {
         let (hops, sleeps) = (broker.hops(), wake_ups());

@@ -1,10 +1,10 @@
 //! Test helpers that run the loadgen executable, start a broker and read the results.
 
 use runtime::fs::TemporaryDir;
-use std::io::{BufRead, BufReader};
+
 use std::path::PathBuf;
-use std::process::{Output, Stdio};
-use testkit::Command;
+use std::process::Output;
+use testkit::{Broker, Command, TempDir};
 
 /// The parent directory for broker data: `/dev/shm` if it has enough space. These tests time the
 /// generator, so a stalling disk must not affect them.
@@ -35,43 +35,21 @@ pub(crate) fn temporary() -> TemporaryDir {
     TemporaryDir::new(&data_root(), "loadgen-test").unwrap()
 }
 
-/// A standalone broker: loadgen's embedded broker, by default on a free port.
-pub(crate) struct OwnBroker {
-    pub(crate) child: std::process::Child,
-    pub(crate) address: String,
-    _data: TemporaryDir,
+/// loadgen's embedded broker, stopped.
+pub(crate) fn embedded_broker() -> Broker {
+    let home = TempDir::under(&data_root());
+    Broker::in_temporary(env!("CARGO_BIN_EXE_loadgen"), home).subcommand("embedded-broker")
 }
 
-impl OwnBroker {
-    pub(crate) fn start() -> Self {
-        Self::start_at("127.0.0.1:0")
-    }
-
-    pub(crate) fn start_at(listener: &str) -> Self {
-        let data = temporary();
-        let mut command = program();
-        command.args(["embedded-broker", "--listeners", listener, "--log.dirs"]).arg(data.path());
-        command.args(["--group.initial.rebalance.delay.ms", "200"]);
-        command.stdout(Stdio::piped()).stderr(Stdio::null());
-        let (child, address) = listening(&mut command);
-        Self { child, address, _data: data }
-    }
+/// Starts a standalone broker that listens on `address`.
+pub(crate) fn start_broker_at(address: &str) -> Broker {
+    embedded_broker()
+        .args(["--listeners", address, "--group.initial.rebalance.delay.ms", "200"])
+        .start()
 }
 
-impl Drop for OwnBroker {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// Starts a program and returns it with the address that it prints after "listening on".
-pub(crate) fn listening(command: &mut Command) -> (std::process::Child, String) {
-    let mut child = command.spawn().unwrap();
-    let mut line = String::new();
-    BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-    let address = line.trim().strip_prefix("listening on ").unwrap().to_owned();
-    (child, address)
+pub(crate) fn start_broker() -> Broker {
+    start_broker_at("127.0.0.1:0")
 }
 
 pub(crate) fn words(line: &str) -> Vec<&str> {

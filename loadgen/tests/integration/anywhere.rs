@@ -2,7 +2,7 @@
 //! nothing in shared memory.
 #![allow(clippy::disallowed_methods)]
 
-use crate::common::{OwnBroker, loadgen, program, result, temporary, words};
+use crate::common::{loadgen, program, result, start_broker, temporary, words};
 use runtime::left_memory::OrphanedMemory;
 use std::path::Path;
 use testkit::seccomp::Filter;
@@ -35,7 +35,7 @@ fn an_embedded_run_falls_back_to_epoll_and_names_it() {
 
 #[test]
 fn loadgen_uses_epoll_under_a_seccomp_filter_that_kills_io_uring_callers() {
-    let (broker, dir) = (OwnBroker::start(), temporary());
+    let (broker, dir) = (start_broker(), temporary());
     for io in ["auto", "epoll"] {
         let line = format!("{SHORT_RUN} --io {io} --bootstrap-server {}", broker.address);
         let output = Filter::Systemd.apply_to(|| loadgen(&words(&line), &dir));

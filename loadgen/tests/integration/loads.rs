@@ -2,7 +2,7 @@
 //! and concurrent loads.
 #![allow(clippy::disallowed_methods)]
 
-use crate::common::{OwnBroker, loadgen, result, temporary, words};
+use crate::common::{loadgen, result, start_broker, temporary, words};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -176,7 +176,7 @@ fn run(args: &[&str], inside: &Path) -> (Option<i32>, String) {
 
 #[test]
 fn kafka_perf_output_matches_kafka_and_its_topic_is_recorded_and_replayed() {
-    let (dir, broker) = (temporary(), OwnBroker::start());
+    let (dir, broker) = (temporary(), start_broker());
     let at = ["--bootstrap-server", &broker.address];
     // Existing scripts parse the summary line of kafka-producer-perf-test.
     let line = "kafka-perf producer --topic there --num-records 2000 --record-size 100 --throughput 2000 \

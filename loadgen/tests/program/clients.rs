@@ -1,71 +1,52 @@
 //! loadgen's producers and consumers behave as Kafka's clients do.
 
-use crate::common::{listening, loadgen, program, result, temporary, words};
+use crate::common::{embedded_broker, loadgen, result, temporary, words};
 use crate::{CLOSED, MACHINE};
-use runtime::fs::TemporaryDir;
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::process::{Child, Stdio};
+use testkit::Broker;
+
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
 
-struct Broker {
-    child: Child,
-    address: String,
-    _data: TemporaryDir,
+fn start(settings: &str) -> Broker {
+    let flags = "--weir.tail.shared none --group.initial.rebalance.delay.ms 0";
+    embedded_broker().args(words(flags)).args(words(settings)).start()
 }
 
-impl Broker {
-    fn start(settings: &str) -> Self {
-        let (data, mut command) = (temporary(), program());
-        command.args(words("embedded-broker --listeners 127.0.0.1:0 --weir.tail.shared none"));
-        command.args(words("--group.initial.rebalance.delay.ms 0")).args(words(settings));
-        command.arg("--log.dirs").arg(data.path()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let (child, address) = listening(&mut command);
-        Self { child, address, _data: data }
-    }
-
-    /// A broker behind a proxy that delays each response and passes it to `edit` with its API key.
-    fn proxied(delay: Duration, edit: fn(i16, &mut [u8])) -> Self {
-        Self::behind((Duration::ZERO, delay), edit)
-    }
-
-    /// Starts a broker behind a proxy. The proxy holds each produce request for the first of
-    /// `times`, delays each response by the second, and passes the response to `edit` with its API
-    /// key.
-    fn behind(times: (Duration, Duration), edit: fn(i16, &mut [u8])) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let advertised = listener.local_addr().unwrap().to_string();
-        let mut broker = Self::start(&format!("--advertised.listeners {advertised}"));
-        let address = std::mem::replace(&mut broker.address, advertised);
-        std::thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                forward(client, TcpStream::connect(&address).unwrap(), times, edit);
-            }
-        });
-        broker
-    }
-
-    /// The exit code, the terminal output and the result of a run.
-    fn run(&self, line: &str) -> (Option<i32>, String, Value) {
-        let dir = temporary();
-        let line = format!("--bootstrap-server {} --quiet {line}", self.address);
-        let output = loadgen(&words(&line), &dir);
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        let has_result = dir.path().join("result/result.json").exists();
-        (output.status.code(), text, if has_result { result(&dir) } else { Value::Null })
-    }
+/// A broker behind a proxy that delays each response and passes it to `edit` with its API key.
+fn proxied(delay: Duration, edit: fn(i16, &mut [u8])) -> Broker {
+    behind((Duration::ZERO, delay), edit)
 }
 
-impl Drop for Broker {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+/// Starts a broker behind a proxy. The proxy holds each produce request for the first of
+/// `times`, delays each response by the second, and passes the response to `edit` with its API
+/// key.
+fn behind(times: (Duration, Duration), edit: fn(i16, &mut [u8])) -> Broker {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let advertised = listener.local_addr().unwrap().to_string();
+    let mut broker = start(&format!("--advertised.listeners {advertised}"));
+    let address = std::mem::replace(&mut broker.address, advertised);
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            forward(client, TcpStream::connect(&address).unwrap(), times, edit);
+        }
+    });
+    broker
+}
+
+/// The exit code, the terminal output and the result of a run.
+fn run(broker: &Broker, line: &str) -> (Option<i32>, String, Value) {
+    let dir = temporary();
+    let line = format!("--bootstrap-server {} --quiet {line}", broker.address);
+    let output = loadgen(&words(&line), &dir);
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let has_result = dir.path().join("result/result.json").exists();
+    (output.status.code(), text, if has_result { result(&dir) } else { Value::Null })
 }
 
 fn frame(mut stream: &TcpStream) -> Option<Vec<u8>> {
@@ -115,10 +96,10 @@ fn number(json: &Value, pointer: &str) -> f64 {
 #[test]
 fn batches_grow_while_requests_are_in_flight() {
     let _machine = MACHINE.read();
-    let broker = Broker::proxied(Duration::from_millis(40), |_, _| {});
+    let broker = proxied(Duration::from_millis(40), |_, _| {});
     for load in ["", "--partitions 12 --key uniform:1000 --enable-idempotence"] {
         let line = "--rate 2000 --record-size 100 --producers 1 --duration 1500ms --warmup 0s";
-        let (_, text, json) = broker.run(&format!("{line} {load}"));
+        let (_, text, json) = run(&broker, &format!("{line} {load}"));
         // Five requests per round trip must carry the 80 records that become due in it.
         let per_request = number(&json, "/batches/records") / number(&json, "/batches/requests");
         assert!(per_request >= 12.0, "{per_request} records per request\n{text}");
@@ -129,7 +110,7 @@ fn batches_grow_while_requests_are_in_flight() {
 #[test]
 fn throttle_times_are_honoured_and_reported() {
     let _machine = MACHINE.read();
-    let broker = Broker::proxied(Duration::ZERO, |key, response| {
+    let broker = proxied(Duration::ZERO, |key, response| {
         let at = match key {
             PRODUCE => response.len() - 5,
             FETCH => 9,
@@ -138,7 +119,7 @@ fn throttle_times_are_honoured_and_reported() {
         response[at..at + 4].copy_from_slice(&200i32.to_be_bytes());
     });
     let line = "--rate 200 --record-size 100 --duration 2s --warmup 0s --max-in-flight 1";
-    let (_, text, json) = broker.run(line);
+    let (_, text, json) = run(&broker, line);
     // Without throttling there would be one request and one fetch for each of the 400 records.
     assert!(number(&json, "/batches/requests") <= 40.0, "{text}");
     assert!(number(&json, "/batches/fetches") <= 40.0, "{text}");
@@ -149,7 +130,7 @@ fn throttle_times_are_honoured_and_reported() {
 #[test]
 fn each_load_of_a_mix_has_its_own_client_id_and_throttle_times() {
     let _machine = MACHINE.read();
-    let broker = Broker::proxied(Duration::ZERO, |key, response| {
+    let broker = proxied(Duration::ZERO, |key, response| {
         if key == FETCH {
             response[9..13].copy_from_slice(&200i32.to_be_bytes());
         }
@@ -175,8 +156,9 @@ fn each_load_of_a_mix_has_its_own_client_id_and_throttle_times() {
 #[test]
 fn a_consumer_that_retention_overtakes_resets_its_offset() {
     let _machine = MACHINE.read();
-    let broker = Broker::start("--log.retention.check.interval.ms 100");
-    let (code, text, json) = broker.run(
+    let broker = start("--log.retention.check.interval.ms 100");
+    let (code, text, json) = run(
+        &broker,
         "--rate 2000 --duration 5s --warmup 0s --backlog 6MB --drain-timeout 10s \
          --topic-config retention.bytes=1048576 --topic-config segment.bytes=1048576",
     );
@@ -189,9 +171,9 @@ fn a_consumer_that_retention_overtakes_resets_its_offset() {
 #[test]
 fn an_unreachable_advertised_address_is_named_before_the_run() {
     let _machine = MACHINE.read();
-    let broker = Broker::start(&format!("--advertised.listeners {CLOSED}"));
+    let broker = start(&format!("--advertised.listeners {CLOSED}"));
     for consumers in [0, 1] {
-        let (code, text, json) = broker.run(&format!("--duration 1s --consumers {consumers}"));
+        let (code, text, json) = run(&broker, &format!("--duration 1s --consumers {consumers}"));
         assert!(code == Some(5) && json.is_null(), "{text}");
         assert!(text.contains("advertised.listeners") && text.contains(CLOSED), "{text}");
     }
@@ -200,14 +182,14 @@ fn an_unreachable_advertised_address_is_named_before_the_run() {
 #[test]
 fn existing_topic_rejects_another_partition_count_and_warns_of_another_replication_factor() {
     let _machine = MACHINE.read();
-    let broker = Broker::start("");
+    let broker = start("");
     let line = "--topic kept --rate 100 --duration 100ms --warmup 0s --consumers 0";
-    broker.run(&format!("{line} --partitions 2 --keep-topic"));
-    let (code, text, _) = broker.run(&format!("{line} --partitions 1"));
+    run(&broker, &format!("{line} --partitions 2 --keep-topic"));
+    let (code, text, _) = run(&broker, &format!("{line} --partitions 1"));
     assert!(code == Some(1) && text.contains("--partitions 1"), "{text}");
-    let (_, text, json) = broker.run(&format!("{line} --replication-factor 3"));
+    let (_, text, json) = run(&broker, &format!("{line} --replication-factor 3"));
     assert!(!json.is_null() && text.contains("--replication-factor has no effect"), "{text}");
-    assert_eq!(broker.run(line).2["options"]["partitions"], 2);
+    assert_eq!(run(&broker, line).2["options"]["partitions"], 2);
 }
 
 #[test]
@@ -271,11 +253,11 @@ fn commit_every_poll_makes_a_consumer_commit_about_once_per_fetch() {
     static COMMITS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
     const OFFSET_COMMIT: i16 = 8;
     let _machine = MACHINE.read();
-    let broker = Broker::proxied(Duration::ZERO, |key, _| {
+    let broker = proxied(Duration::ZERO, |key, _| {
         COMMITS.fetch_add(u64::from(key == OFFSET_COMMIT), std::sync::atomic::Ordering::Relaxed);
     });
     let (_, text, json) =
-        broker.run("--rate 20 --duration 2s --warmup 0s --acks 1 --commit-every-poll");
+        run(&broker, "--rate 20 --duration 2s --warmup 0s --acks 1 --commit-every-poll");
     let (commits, fetches) = (
         COMMITS.load(std::sync::atomic::Ordering::Relaxed),
         json["batches"]["fetches"].as_u64().unwrap(),
@@ -286,10 +268,10 @@ fn commit_every_poll_makes_a_consumer_commit_about_once_per_fetch() {
 #[test]
 fn acknowledged_rate_excludes_the_drain_and_failed_records_cause_exit_code_4() {
     let _machine = MACHINE.read();
-    let broker = Broker::proxied(Duration::from_millis(100), |_, _| {});
+    let broker = proxied(Duration::from_millis(100), |_, _| {});
     let line = "--rate max --batch-size 1 --max-in-flight 1 --buffer-memory 1000000 --consumers 0";
     let (code, text, json) =
-        broker.run(&format!("{line} --duration 1s --warmup 0s --drain-timeout 1s"));
+        run(&broker, &format!("{line} --duration 1s --warmup 0s --drain-timeout 1s"));
     // A request has one record, and at most ten requests fit into the second.
     let row = text.lines().find(|line| line.starts_with("  acknowledged")).expect(&text);
     assert!(words(row)[2].parse::<f64>().unwrap() <= 10.0, "{text}");
@@ -300,15 +282,16 @@ fn acknowledged_rate_excludes_the_drain_and_failed_records_cause_exit_code_4() {
 fn report_says_that_slow_consumers_fell_behind() {
     let _machine = MACHINE.read();
     let line = "--rate 400 --consumer-delay 5ms --duration 2s --warmup 0s --partitions 1";
-    let (_, text, _) = Broker::start("").run(line);
+    let (_, text, _) = run(&start(""), line);
     assert!(text.contains("The consumers fell behind"), "{text}");
 }
 
 #[test]
 fn records_that_are_still_on_their_way_with_acks_0_are_not_lost() {
     let _machine = MACHINE.read();
-    let broker = Broker::behind((Duration::from_millis(20), Duration::ZERO), |_, _| {});
-    let (_, text, json) = broker.run("--rate 100 --acks 0 --producers 1 --duration 1s --warmup 0s");
+    let broker = behind((Duration::from_millis(20), Duration::ZERO), |_, _| {});
+    let (_, text, json) =
+        run(&broker, "--rate 100 --acks 0 --producers 1 --duration 1s --warmup 0s");
     assert_eq!(json["verification"]["lost"], 0, "{text}");
     assert_eq!(json["throughput"]["consumed_records"], 100, "{text}");
 }

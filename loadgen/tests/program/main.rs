@@ -9,12 +9,12 @@ mod experiments;
 mod plan;
 mod reports;
 
-use common::{OwnBroker, listening, loadgen, result, temporary, words};
+use common::{loadgen, result, start_broker, start_broker_at, temporary, words};
 use runtime::fs::TemporaryDir;
 use std::io::{BufRead, BufReader};
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
-use testkit::Command;
+use testkit::{Command, Process, eventually, free_address};
 
 /// An address without a listener. The kernel never assigns this port, whereas a port that was just
 /// free could be taken by another test.
@@ -25,7 +25,7 @@ const CLOSED: &str = "127.0.0.1:1";
 static MACHINE: std::sync::RwLock<()> = std::sync::RwLock::new(());
 
 fn signal(pid: u32, name: &str) {
-    let sent = Command::new("kill").args([&format!("-{name}"), &pid.to_string()]).status();
+    let sent = Command::new("sh").args(["-c", &format!("kill -s {name} {pid}")]).status();
     assert!(sent.unwrap().success());
 }
 
@@ -171,13 +171,13 @@ fn a_stall_of_the_broker_shows_in_the_percentiles() {
     // 900 ms stall in a 4 s run must show, because more than a fifth of all records were scheduled
     // during it.
     let dir = temporary();
-    let broker = OwnBroker::start();
+    let broker = start_broker();
     let mut args = vec!["--bootstrap-server", &broker.address];
     args.extend(words("--rate 2000 --partitions 2 --duration 4s --warmup 1s"));
     let output = loadgen_and(&args, &dir, |_| {
-        signal(broker.child.id(), "STOP");
+        signal(broker.pid(), "STOP");
         std::thread::sleep(Duration::from_millis(900));
-        signal(broker.child.id(), "CONT");
+        signal(broker.pid(), "CONT");
     });
     let json = result(&dir);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -259,7 +259,7 @@ fn retries_to_a_rejecting_partition_back_off() {
 #[test]
 fn records_lost_after_consumption_are_counted() {
     let _machine = MACHINE.read();
-    let (dir, other, broker) = (temporary(), temporary(), OwnBroker::start());
+    let (dir, other, broker) = (temporary(), temporary(), start_broker_at(&free_address()));
     let (address, due, done) =
         (broker.address.clone(), dir.path().join("due"), dir.path().join("done"));
     let to = format!("--bootstrap-server {address} --topic t --partitions 1 --keep-topic --quiet");
@@ -269,12 +269,10 @@ fn records_lost_after_consumption_are_counted() {
     let fault = format!("--fault=exec@1s={waits}");
     let output = std::thread::scope(|scope| {
         let run = scope.spawn(|| loadgen(&[&words(&line)[..], &[&fault]].concat(), &dir));
-        while !due.exists() && !run.is_finished() {
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        eventually("the fault is due", || due.exists() || run.is_finished());
         // Replace the broker with an empty one that has only a topic of the same name.
         drop(broker);
-        let _empty = OwnBroker::start_at(&address);
+        let _empty = start_broker_at(&address);
         loadgen(
             &words(&format!("{to} --rate 100 --num-records 1 --consumers 0 --warmup 0s")),
             &other,
@@ -388,16 +386,14 @@ fn loadgen_and(args: &[&str], output: &TemporaryDir, then: impl FnOnce(u32)) -> 
     Output { stderr: message.into_bytes(), ..output }
 }
 
-fn agent() -> (std::process::Child, String) {
-    let mut command = common::program();
-    command.args(["agent", "--listen", "127.0.0.1:0"]).stdout(Stdio::piped());
-    listening(&mut command)
+fn agent() -> (Process, String) {
+    Process::listening(common::program().args(["agent", "--listen", "127.0.0.1:0"])).unwrap()
 }
 
 #[test]
 fn results_of_several_agents_add_up() {
     let _machine = MACHINE.read();
-    let (dir, broker) = (temporary(), OwnBroker::start());
+    let (dir, broker) = (temporary(), start_broker());
     let agents: Vec<_> = (0..2).map(|_| agent()).collect();
     let addresses: Vec<_> = agents.iter().map(|(_, address)| address.as_str()).collect();
     let addresses = addresses.join(",");
@@ -406,10 +402,7 @@ fn results_of_several_agents_add_up() {
     let output = loadgen(&args, &dir);
     let text = String::from_utf8_lossy(&output.stdout).into_owned()
         + &String::from_utf8_lossy(&output.stderr);
-    for (mut agent, _) in agents {
-        let _ = agent.kill();
-        let _ = agent.wait();
-    }
+    drop(agents);
     assert!(matches!(output.status.code(), Some(0 | 4)), "{text}");
     let json = result(&dir);
     assert_eq!(json["throughput"]["sent_records"], 6000, "{text}");
@@ -430,7 +423,7 @@ fn results_of_several_agents_add_up() {
 fn killed_agent_still_yields_a_report_and_agents_survive_malformed_input() {
     let _machine = MACHINE.read();
     use std::io::Write;
-    let (dir, broker) = (temporary(), OwnBroker::start());
+    let (dir, broker) = (temporary(), start_broker());
     let (dies, stays) = (agent(), agent());
     // Send two malformed messages: one with a huge length prefix and a short one that cannot be
     // decoded.
@@ -447,9 +440,7 @@ fn killed_agent_still_yields_a_report_and_agents_survive_malformed_input() {
         let _ = dies.kill();
         let _ = dies.wait();
     });
-    let mut stays = stays.0;
-    let _ = stays.kill();
-    let _ = stays.wait();
+    drop(stays);
     let text = String::from_utf8_lossy(&output.stdout).into_owned()
         + &String::from_utf8_lossy(&output.stderr);
     // The loss of an agent says nothing about the cluster.
@@ -465,15 +456,14 @@ fn killed_agent_still_yields_a_report_and_agents_survive_malformed_input() {
 #[test]
 fn killed_broker_ends_the_run_with_a_report() {
     let _machine = MACHINE.read();
-    let (dir, mut broker) = (temporary(), OwnBroker::start());
+    let (dir, mut broker) = (temporary(), start_broker());
     let address = broker.address.clone();
     let line = "--rate 1000 --partitions 2 --duration 3s --warmup 300ms --request-timeout-ms 1500 \
                 --drain-timeout 1s --assert lost==0";
     let mut args = vec!["--bootstrap-server", &address];
     args.extend(words(line));
     let output = loadgen_and(&args, &dir, |_| {
-        let _ = broker.child.kill();
-        let _ = broker.child.wait();
+        broker.kill();
     });
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert_eq!(output.status.code(), Some(5), "{text}");
@@ -524,7 +514,7 @@ fn ctrl_c_ends_the_run_with_a_report_that_can_be_regenerated() {
 #[test]
 fn topic_with_other_settings_is_rejected_and_a_missed_assert_objective_fails_the_run() {
     let _machine = MACHINE.read();
-    let (dir, broker) = (temporary(), OwnBroker::start());
+    let (dir, broker) = (temporary(), start_broker());
     let run = |line: &str| {
         let mut args = vec!["--bootstrap-server", &broker.address, "--topic", "there", "--quiet"];
         args.extend(words(line));
@@ -573,7 +563,7 @@ fn harmless_fault_causes_no_outage_and_no_outage_outlasts_the_load() {
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn low_rate_is_no_outage_and_an_unfinished_outage_makes_its_objective_inconclusive() {
     let _machine = MACHINE.write();
-    let broker = OwnBroker::start();
+    let broker = start_broker();
     let run = |line: &str, command: &str| {
         let (dir, fault) = (temporary(), format!("--fault=exec@1s={command}"));
         let line = format!(
@@ -591,7 +581,7 @@ fn low_rate_is_no_outage_and_an_unfinished_outage_makes_its_objective_inconclusi
     );
     // Without retries, each batch fails immediately until the run ends.
     let line = "--rate 300 --delivery-timeout-ms 0 --drain-timeout 1s --assert outage.max<=60s";
-    let (json, text) = run(line, &format!("kill -9 {}", broker.child.id()));
+    let (json, text) = run(line, &format!("kill -9 {}", broker.pid()));
     assert!(
         outage_ms(&json) > 1_000.0 && text.contains("no acknowledgement for at least"),
         "{text}"

@@ -1,12 +1,12 @@
 //! Tests what the summary at the top of a report says about the cluster and the run's outcome.
 
 use crate::MACHINE;
-use crate::common::{OwnBroker, loadgen, program, result, temporary, words};
+use crate::common::{loadgen, program, result, start_broker, temporary, words};
 
 #[test]
 fn every_report_names_weir_behind_a_bootstrap_server_and_a_small_backlog_is_invalid() {
     let _machine = MACHINE.read();
-    let (dir, broker) = (temporary(), OwnBroker::start());
+    let (dir, broker) = (temporary(), start_broker());
     let mut args = vec!["--bootstrap-server", &broker.address];
     args.extend(words("--rate 200 --duration 500ms --warmup 0s --backlog 1GB --quiet"));
     let output = loadgen(&args, &dir);
