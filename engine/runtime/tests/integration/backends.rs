@@ -7,22 +7,49 @@ use runtime::page_cache::{CachedFile, Check, FileRange};
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use runtime::socket::{Listener, Socket, was_interrupted};
 use runtime::{Io, Runtime, both, clock, fs, io_counters, timer};
+use std::cell::Cell;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::pin::pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-/// Runs a test on both back ends. A lost wake-up would make it wait for ever, hence the timeout.
-fn on_both(test: impl AsyncFn()) {
-    for io in [Io::Epoll, Io::Uring] {
-        match Runtime::new(io) {
-            Ok(runtime) => run(&runtime, test()),
-            Err(why) => println!("skipped: the io_uring half: {why}"),
-        }
-    }
+thread_local! {
+/// The back end of the test that runs on this thread.
+static BACKEND: Cell<Io> = const { Cell::new(Io::Epoll) };
 }
 
+/// Runs a test on epoll, or on io_uring if the module [`io_uring`] calls it.
+fn on_backend(test: impl AsyncFn()) {
+    let runtime = Runtime::new(BACKEND.replace(Io::Epoll));
+    run(&runtime.unwrap_or_else(|why| testkit::unavailable(why)), test());
+}
+
+/// The same tests on io_uring, which some kernels and containers deny.
+mod io_uring {
+    macro_rules! on_io_uring {
+        ($($test:ident),* $(,)?) => {$(
+            #[test]
+            #[ignore = "needs io_uring: cargo xtask check"]
+            fn $test() {
+                super::BACKEND.set(runtime::Io::Uring);
+                super::$test();
+            }
+        )*};
+    }
+
+    on_io_uring!(
+        the_end_of_a_stream_is_seen_when_it_arrives_with_the_last_bytes,
+        an_interrupted_receive_loses_no_bytes,
+        a_send_stays_in_flight_until_the_peer_has_read_it,
+        a_refused_connection_is_an_error_and_a_dropped_listener_frees_its_port,
+        a_dropped_write_never_lands_in_the_file_that_reuses_its_descriptor,
+        verified_file_range_is_sent_zero_copy_and_is_reread_once_its_verification_is_invalid,
+        a_send_of_a_range_fails_if_the_file_is_truncated_or_the_peer_closes,
+    );
+}
+
+/// A lost wake-up would make `body` wait for ever, hence the timeout.
 fn run<T>(runtime: &Runtime, body: impl Future<Output = T>) -> T {
     let bounded =
         async { timer::before(Some(clock::now() + Duration::from_secs(120)), body).await };
@@ -52,7 +79,7 @@ async fn receive_after(socket: &Socket, act: impl FnOnce()) -> std::io::Result<V
 
 #[test]
 fn the_end_of_a_stream_is_seen_when_it_arrives_with_the_last_bytes() {
-    on_both(async || {
+    on_backend(async || {
         let (socket, mut peer) = pair().await;
         let send_and_close = move || peer.write_all(b"last").unwrap();
         assert_eq!(receive_after(&socket, send_and_close).await.unwrap(), b"last");
@@ -62,7 +89,7 @@ fn the_end_of_a_stream_is_seen_when_it_arrives_with_the_last_bytes() {
 
 #[test]
 fn an_interrupted_receive_loses_no_bytes() {
-    on_both(async || {
+    on_backend(async || {
         let (socket, mut peer) = pair().await;
         let error = receive_after(&socket, || socket.interrupt()).await.unwrap_err();
         assert!(was_interrupted(&error), "{error}");
@@ -73,7 +100,7 @@ fn an_interrupted_receive_loses_no_bytes() {
 
 #[test]
 fn a_send_stays_in_flight_until_the_peer_has_read_it() {
-    on_both(async || {
+    on_backend(async || {
         let (socket, mut peer) = pair().await;
         let sent: Vec<u8> = (0..32_000_000u32).map(|n| (n % 251) as u8).collect();
         let bytes = SharedBytes::copy_of(&sent);
@@ -96,7 +123,7 @@ fn a_send_stays_in_flight_until_the_peer_has_read_it() {
 
 #[test]
 fn a_refused_connection_is_an_error_and_a_dropped_listener_frees_its_port() {
-    on_both(async || {
+    on_backend(async || {
         let listener = Listener::bind("127.0.0.41:0".parse().unwrap(), false).unwrap();
         let address = listener.local_address().unwrap();
         let soon = clock::now() + Duration::from_millis(2);
@@ -110,7 +137,7 @@ fn a_refused_connection_is_an_error_and_a_dropped_listener_frees_its_port() {
 
 #[test]
 fn a_dropped_write_never_lands_in_the_file_that_reuses_its_descriptor() {
-    on_both(async || {
+    on_backend(async || {
         let dir = fs::TemporaryDir::new(&std::env::temp_dir(), "weir-runtime").unwrap();
         let options = OpenOptions { create: true, write: true, direct: false };
         let mut writer = ChunkWriter::with_capacity(4096);
@@ -186,7 +213,7 @@ async fn send_late(range: &FileRange, meanwhile: impl FnOnce()) -> (std::io::Res
 
 #[test]
 fn verified_file_range_is_sent_zero_copy_and_is_reread_once_its_verification_is_invalid() {
-    on_both(async || {
+    on_backend(async || {
         let dir = fs::TemporaryDir::new(&std::env::temp_dir(), "weir-runtime").unwrap();
         let (file, expected, range) = verified_file(&dir).await;
         let (result, received) = send_late(&range, || ()).await;
@@ -201,7 +228,7 @@ fn verified_file_range_is_sent_zero_copy_and_is_reread_once_its_verification_is_
 
 #[test]
 fn a_send_of_a_range_fails_if_the_file_is_truncated_or_the_peer_closes() {
-    on_both(async || {
+    on_backend(async || {
         let dir = fs::TemporaryDir::new(&std::env::temp_dir(), "weir-runtime").unwrap();
         let (_file, expected, range) = verified_file(&dir).await;
         let (socket, peer) = pair().await;

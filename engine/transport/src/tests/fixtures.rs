@@ -180,14 +180,15 @@ impl Files {
         files
     }
 
-    pub(super) fn with_tools(test: &str, tools: &[&str]) -> Option<Self> {
-        if let Some(tool) =
-            tools.iter().find(|tool| Command::new(tool).arg("-help").output().is_err())
+    pub(super) fn with_tools(test: &str, tools: &[&str]) -> Self {
+        if let Some(tool) = tools
+            .iter()
+            .chain(&["bash"])
+            .find(|tool| Command::new(tool).arg("-help").output().is_err())
         {
-            println!("skipped: the {test} test needs {tool}");
-            return None;
+            testkit::unavailable(format!("{tool} is not installed"));
         }
-        Some(Self::new(test))
+        Self::new(test)
     }
 
     pub(super) fn path(&self, name: &str) -> String {

@@ -66,8 +66,9 @@ fn tls_setting_errors_name_the_setting_and_contain_no_private_key_text() {
 }
 
 #[test]
+#[ignore = "needs openssl: cargo xtask check"]
 fn keys_and_stores_of_openssl_are_read() {
-    let Some(files) = Files::with_tools("openssl-formats", &["openssl"]) else { return };
+    let files = Files::with_tools("openssl-formats", &["openssl"]);
     let connect =
         |store, key| handshake(&keystore(&files, "store", store, key), &files.ca.truststore());
     let encrypt = |command: &str| {
@@ -100,8 +101,9 @@ fn keys_and_stores_of_openssl_are_read() {
 }
 
 #[test]
+#[ignore = "needs keytool and openssl: cargo xtask check"]
 fn stores_of_keytool_are_read() {
-    let Some(files) = Files::with_tools("keytool-formats", &["keytool", "openssl"]) else { return };
+    let files = Files::with_tools("keytool-formats", &["keytool", "openssl"]);
     files.run(
         "store='-storetype JKS -storepass secret1 -noprompt -keystore'
          keytool -genkeypair -alias self -keyalg RSA -keysize 2048 -dname CN=localhost -keypass secret2 $store keys
@@ -132,8 +134,9 @@ fn stores_of_keytool_are_read() {
 }
 
 #[test]
+#[ignore = "needs keytool: cargo xtask check"]
 fn a_pkcs12_key_may_have_its_own_password() {
-    let Some(files) = Files::with_tools("pkcs12-passwords", &["keytool"]) else { return };
+    let files = Files::with_tools("pkcs12-passwords", &["keytool"]);
     // keytool permits two passwords in a PKCS12 file only if it is told that the type is JKS.
     files.run(
         "keytool -importcert -noprompt -alias ca -file CA.crt -storetype PKCS12 -keystore store -storepass secret1

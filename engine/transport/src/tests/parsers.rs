@@ -208,8 +208,9 @@ fn fuzz_pem_and_jks() {
 }
 
 #[test]
+#[ignore = "needs openssl: cargo xtask check"]
 fn fuzz_pkcs12_and_encrypted_keys() {
-    let Some(files) = Files::with_tools("fuzz-pkcs12", &["openssl"]) else { return };
+    let files = Files::with_tools("fuzz-pkcs12", &["openssl"]);
     let export = "pkcs12 -export -in OLD.crt -inkey OLD.key -certfile CA.crt -iter 2";
     let corpus = [
         &format!("{export} -certpbe NONE"),

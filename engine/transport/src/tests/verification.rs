@@ -156,8 +156,9 @@ fn host_name_verification_uses_the_common_name_only_if_the_certificate_has_no_dn
 }
 
 #[test]
+#[ignore = "needs openssl: cargo xtask check"]
 fn the_command_in_a_handshake_error_fixes_the_certificate() {
-    let Some(files) = Files::with_tools("remedies", &["openssl"]) else { return };
+    let files = Files::with_tools("remedies", &["openssl"]);
     let server = |name| {
         with(
             &files.broker.keystore(),
