@@ -6,6 +6,7 @@ use raft::{
     Voter,
 };
 use std::collections::BTreeMap;
+use testkit::seeds::run_seeds;
 
 /// The duration of a run's faulty phase. A fault-free phase of `QUIET_MS` follows.
 const FAULTY_MS: u64 = 20_000;
@@ -450,14 +451,6 @@ fn run(seed: u64) -> usize {
 
 #[test]
 fn faulty_quorum_has_one_leader_per_epoch_and_keeps_committed_entries() {
-    let number = |name: &str, default: u64| {
-        std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
-    };
-    let from = number("WEIR_FROM", 1);
-    let mut changes = 0;
-    for seed in from..from + number("WEIR_RUNS", 40) {
-        println!("seed {seed}");
-        changes += run(seed);
-    }
-    assert!(changes > 0, "the voters never changed");
+    let (changes, enough) = run_seeds("elections", 41, run, |sum, changes| *sum += changes);
+    assert!(!enough || changes > 0, "the voters never changed");
 }

@@ -249,7 +249,7 @@ fn the_data_of_every_release_survives_interrupted_upgrades() {
         let files = unpack(release);
         let add = |sum: &mut u64, interrupted: &u64| *sum += interrupted;
         let run = |seed| upgrade(seed, &files, release != "e4b4a877");
-        let (interrupted, enough) = run_seeds("cluster", seeds, run, add);
+        let (interrupted, enough) = run_seeds("upgrade", seeds, run, add);
         assert!(!enough || interrupted >= seeds, "{release}: {interrupted} interruptions");
     }
 }

@@ -10,6 +10,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
+use testkit::seeds::run_seeds;
 
 #[test]
 fn slow_downloads_of_50_partitions_run_in_parallel_and_do_not_delay_a_hot_one() {
@@ -97,6 +98,45 @@ fn many_consumers_of_remote_data_finish_although_their_batches_exceed_the_downlo
         stage.pass(20);
     }
     assert!(most > 0.0 && most <= CACHE_BYTES, "{most}");
+}
+
+/// A consumer requests cold batches that exceed the download cache, and disconnects. Another consumer
+/// then reads a cold batch of another partition.
+fn read_after_abandoned_downloads(seed: u64) {
+    const ABANDONED: i32 = 20;
+    let cache = [("weir.remote.cache.bytes", "1048576")];
+    let mut stage = Stage::new(seed / 8 * 8, 1, FakeStore::new(), &cache).with_topic(ABANDONED + 1);
+    for (segment_bytes, value_bytes, batches) in [("210000", 200_000, 1), ("1024", 300, 5)] {
+        stage.set("segment.bytes", segment_bytes);
+        stage.run.run_client(async move |mut leaders| {
+            for partition in (0..batches).flat_map(|_| 0..=ABANDONED) {
+                produce(&mut leaders, partition, 1, &batch_of(&vec![0; value_bytes], None)).await;
+            }
+        });
+    }
+    stage.pass(1_000);
+    assert!(stage.local_start(1) > 0, "the large batch is still local");
+    let (mut leaving, mut reader) = (stage.run.peer_of(1), stage.run.peer_of(1));
+    let waited = stage.run.run_client(async move |_| {
+        let wanted: Vec<_> = (1..=ABANDONED).map(|partition| (partition, 0)).collect();
+        leaving.fetch_within(TOPIC, &wanted, false, 1000, 100).await.unwrap();
+        drop(leaving);
+        timer::sleep(Duration::from_millis(100)).await;
+        let began = clock::now();
+        loop {
+            let got = reader.fetch_within(TOPIC, &[(0, 0)], false, 1000, 100).await.unwrap();
+            if !got[0].records.is_empty() {
+                return Duration::from_nanos(clock::now().since(began));
+            }
+        }
+    });
+    assert!(waited < Duration::from_secs(3), "abandoned downloads delayed a reader by {waited:?}");
+}
+
+/// Every seed fails while the fault is open, so only the recorded seed runs.
+#[test]
+fn abandoned_downloads_scenario_ends_as_recorded_in_the_failed_seeds() {
+    run_seeds("abandoned_downloads", 0, read_after_abandoned_downloads, |(), ()| ());
 }
 
 #[test]
