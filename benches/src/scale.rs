@@ -1,61 +1,37 @@
-//! Measures the CPU time of one metadata change on a running broker, or fills one up to its limits.
+//! Fills a running broker up to its limits, and checks that it rejects one more of each item.
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_methods)]
 
-use benches::metadata_load::{Change, GROUP, MetadataLoad, Refused, in_batches, patiently};
+use benches::metadata_load::{GROUP, MetadataLoad, Refused, in_batches, patiently};
 use benches::{Client, frame};
 use clap::Parser;
 use model::limits::PARTITIONS_MAX;
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId, TopicRef};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use wire::header::read_response_header;
 use wire::messages::{
     FindCoordinatorRequest, FindCoordinatorResponse, InitProducerIdRequest, InitProducerIdResponse,
 };
 use wire::{ApiKey, produce};
 
-const CHANGES: u32 = 200;
-
 #[derive(Parser)]
 struct Args {
-    /// A single broker without topics
+    /// A single broker without topics, with an authorizer and one partition in each internal topic
     #[arg(long)]
     bootstrap_server: String,
-    /// Its process, whose CPU time and memory are measured
+    /// Its process, whose memory is measured
     #[arg(long)]
     broker_pid: u32,
-    /// Reach the limits instead; the broker needs an authorizer, and one partition in each internal topic
-    #[arg(long)]
-    limits: bool,
 }
 
 fn main() {
     let args = Args::parse();
     let stream = TcpStream::connect(&args.bootstrap_server).expect("the broker listens");
     let mut load = MetadataLoad::new(Client::new(stream, 16 << 20), 1);
-    let usage = || runtime::process::usage(args.broker_pid).expect("the broker runs");
-    if args.limits {
-        reach_limits(&mut load);
-        return println!(
-            "resident memory with all of these: {} MB",
-            usage().resident_bytes / 1_000_000
-        );
-    }
-    let cpu_s = || usage().user_s + usage().system_s;
-    for size in [300, 3000] {
-        load.grow_to(size, false).expect("the broker takes the metadata");
-        for change in [Change::Setting, Change::Topic, Change::User] {
-            // The first round warms a JVM up.
-            let cpu_ms = [(); 2].map(|()| {
-                let before = cpu_s();
-                (0..CHANGES).for_each(|_| load.change(change).expect("the change succeeds"));
-                std::thread::sleep(Duration::from_millis(200));
-                (cpu_s() - before) * 1000.0 / f64::from(CHANGES)
-            });
-            println!("beside {size} of each, one {change:?} change: {:.2} ms of CPU", cpu_ms[1]);
-        }
-    }
+    reach_limits(&mut load);
+    let usage = runtime::process::usage(args.broker_pid).expect("the broker runs");
+    println!("resident memory with all of these: {} MB", usage.resident_bytes / 1_000_000);
 }
 
 /// Calls `add` to create `limit` items of one kind, such as ACLs or groups, and panics unless the

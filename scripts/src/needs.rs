@@ -1,7 +1,7 @@
 //! Lists the tools that each xtask subcommand installs before it enters a network namespace that
 //! has only loopback.
 
-use crate::bench::{regressions, tansu};
+use crate::bench::regressions;
 use crate::check::{self, javascript_lint, python_lint};
 use crate::compat::operations::RELEASES;
 use crate::compat::{
@@ -72,9 +72,7 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
         }
         Verb::Bench { scenario: None, .. } => vec![tool(regressions::install_valgrind)],
         Verb::Bench { scenario: Some(scenario), .. } => match scenario.as_str() {
-            "kafka" | "replicas" | "changes" => vec![newest_kafka()],
-            "librdkafka" => vec![tool(suite_sources::librdkafka)],
-            "tansu" => vec![tool(suite_sources::librdkafka), tool(tansu::program)],
+            "kafka" | "replicas" => vec![newest_kafka()],
             _ => Vec::new(),
         },
         Verb::Profile { .. } => vec![tool(|| debian::ensure(&[("perf --version", "linux-perf")]))],

@@ -233,7 +233,7 @@ pub(crate) enum Verb {
     /// Run a benchmark; docs/internals/benchmarks.md describes the scenarios
     Bench {
         /// The scenario to measure
-        #[arg(value_parser = scenarios::names())]
+        #[arg(value_parser = scenarios::NAMES)]
         #[arg(required_unless_present_any = ["check", "counts", "update", "compare", "prove"])]
         scenario: Option<String>,
         /// Compare instruction, allocation, I/O and fsync counts with the committed baseline

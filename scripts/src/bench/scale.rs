@@ -1,7 +1,5 @@
-//! Compares the cost of metadata changes in Weir and Apache Kafka, and checks that Weir reaches the
-//! size limits that the manual states.
+//! Checks that Weir reaches the size limits that the manual states.
 
-use crate::bench::deployment::{Deployment, Software};
 use crate::bench::measure::{proc_field, with_weir};
 use crate::bench::weir_cluster::ThreeNodeCluster;
 use crate::support::steps::{self, Done, program};
@@ -18,20 +16,6 @@ const TIMEOUT: Duration = Duration::from_secs(400);
 /// The controller logs this reason when it fences a broker whose heartbeats are late.
 const FALSE_FENCING: &str = "its session timed out";
 
-fn scale(address: &str, pid: &str, more: &[&str]) -> Done {
-    let args = [&["--bootstrap-server", address, "--broker-pid", pid], more].concat();
-    steps::run(&program("scale").to_string_lossy(), &args)
-}
-
-pub(crate) fn changes() -> Done {
-    for software in [Software::Weir, Software::Kafka] {
-        println!("{}", software.name());
-        let broker = Deployment::start(software, 1)?;
-        scale(&broker.servers, &broker.pids(), &[])?;
-    }
-    Ok(())
-}
-
 pub(crate) fn limits() -> Done {
     let flags = [
         "--authorizer.class.name=StandardAuthorizer",
@@ -39,7 +23,10 @@ pub(crate) fn limits() -> Done {
         "--offsets.topic.num.partitions=1",
         "--transaction.state.log.num.partitions=1",
     ];
-    with_weir(&flags, |address, pid, _| scale(address, &pid.to_string(), &["--limits"]))
+    with_weir(&flags, |address, pid, _| {
+        let args = ["--bootstrap-server", address, "--broker-pid", &pid.to_string()];
+        steps::run(&program("scale").to_string_lossy(), &args)
+    })
 }
 
 /// Three nodes create, fail over, restart and delete 100,000 partitions with three replicas each.

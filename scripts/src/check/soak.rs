@@ -1,8 +1,7 @@
 //! Runs producers, groups, compaction, topic changes and valid and invalid connections for a long
 //! time. The broker's memory and open files must not grow.
 
-use crate::bench::measure::{median, with_program};
-use crate::bench::partition_count::resident;
+use crate::bench::measure::{median, proc_field, with_program};
 use crate::support::steps::{self, Done, top};
 use std::fmt::Write as _;
 use std::io::{Read, Write};
@@ -149,7 +148,7 @@ fn sample_for(length: Duration, pid: u32, samples: &mut Vec<Sample>) -> Done {
         std::thread::sleep(SAMPLED);
         let open_files = std::fs::read_dir(format!("/proc/{pid}/fd"));
         let open_files = open_files.map_err(|_| "the broker has gone")?.count() as f64;
-        let resident_bytes = resident(pid)? as f64;
+        let resident_bytes = proc_field(pid, "status", "VmRSS:")? * 1024.0;
         samples.push(Sample { at: began.elapsed(), resident_bytes, open_files });
     }
     Ok(())

@@ -5,10 +5,12 @@ use crate::bench::comparison::table::CPU;
 use crate::bench::results::pages::{update_page, update_performance};
 use crate::bench::results::store::Store;
 use crate::bench::spread::{Spread, figure, thousands};
-use crate::bench::{loadgen_runs, replication, restart};
+use crate::bench::{failover, restart};
 use crate::support::steps::{self, Done, write};
 use serde_json::Value;
 
+/// The flags of the headline run.
+const HEADLINE: &str = "--rate 100000 --partitions 12";
 const FAILOVER_KILLS: usize = 20;
 
 fn number(json: &Value, pointer: &str) -> Result<f64, String> {
@@ -25,7 +27,7 @@ fn keep_paragraph(store: &Store, name: &str, result: &str, details: &str) -> Don
 
 pub(crate) fn headline(store: &Store) -> Done {
     let trial = "--rate 2000 --partitions 12 --warmup 1s --duration 2s";
-    let flags = if store.is_trial { trial } else { loadgen_runs::DEFAULT };
+    let flags = if store.is_trial { trial } else { HEADLINE };
     let run = store.loadgen(&format!("{flags} --quiet"), "results/default", "result.json")?;
     let mut result = format!(
         "With `loadgen {flags}`, the broker acknowledged {} records/s of 1 KiB after fsync. \
@@ -80,7 +82,7 @@ pub(crate) fn restart(store: &Store) -> Done {
 }
 
 pub(crate) fn failover(store: &Store) -> Done {
-    let result = replication::measure_failover(1, if store.is_trial { 1 } else { FAILOVER_KILLS })?;
+    let result = failover::measure(1, if store.is_trial { 1 } else { FAILOVER_KILLS })?;
     keep_paragraph(store, "failover", &result, "")
 }
 

@@ -4,10 +4,11 @@
 use super::raw_consumer::RawConsumer;
 use super::store::{LATENCY, Store};
 use crate::bench::measure::{cpu_s, loadgen_result, number, proc_field, with_weir};
-use crate::bench::scrape_cost::scrape;
 use crate::bench::spread::{Spread, figure};
 use crate::bench::weir_cluster::ThreeNodeCluster;
 use crate::support::steps::{Done, program};
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
@@ -91,7 +92,12 @@ fn with_broker(store: &Store, more: &[&str], body: impl FnOnce(&Broker<'_>) -> D
 
 /// The sum of the series that start with `name`.
 fn metric(address: &str, name: &str) -> Result<f64, String> {
-    let page = scrape(address)?;
+    let mut page = String::new();
+    let read = TcpStream::connect(address).and_then(|mut stream| {
+        stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n")?;
+        stream.read_to_string(&mut page)
+    });
+    read.map_err(|error| format!("{address}/metrics: {error}"))?;
     let series = page.lines().filter(|line| line.starts_with(name));
     let values = series.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
     values.reduce(|a, b| a + b).ok_or_else(|| format!("the broker does not export {name}"))
