@@ -1,11 +1,7 @@
 //! Counts the broker's kernel operations and allocations per 1,000 records for scripted loads.
 //! `cargo xtask bench --check` compares the counts with the committed values.
-#![forbid(unsafe_code)]
-#![allow(clippy::disallowed_methods)]
 
-mod change_counts;
-mod shard_counts;
-
+use crate::{change_counts, shard_counts};
 use benches::{Client, FETCH_LIMITS, batch, create_topic, frame};
 use model::{TopicId, TopicRef};
 use runtime::fs::TemporaryDir;
@@ -79,7 +75,7 @@ impl InProcessBroker {
     }
 }
 
-fn main() {
+pub(crate) fn run() {
     let mut one = InProcessBroker::start("1", "1");
     of_one_shard(&mut one.client);
     of_a_second_reader(&mut one.client);

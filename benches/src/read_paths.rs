@@ -1,8 +1,6 @@
 //! The sender's CPU time for each way to serve a segment over loopback, without a broker.
-#![forbid(unsafe_code)]
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
+#![allow(clippy::disallowed_types)]
 
-use clap::Parser;
 use model::crc32c;
 use runtime::buffer::{ChunkPool, ChunkWriter};
 use runtime::file::{File, OpenOptions};
@@ -17,8 +15,8 @@ use std::sync::Arc;
 const PIECE_BYTES: usize = 1 << 20;
 const PIECES: u64 = 1024;
 
-#[derive(Parser)]
-struct Args {
+#[derive(clap::Args)]
+pub(crate) struct Args {
     /// A directory on the disk to measure
     #[arg(required_unless_present = "receive")]
     dir: Option<PathBuf>,
@@ -98,8 +96,7 @@ async fn round(path: &Path, socket: &Socket) -> io::Result<()> {
     fs::remove_file(path)
 }
 
-fn main() -> io::Result<()> {
-    let Args { dir, rounds, receive } = Args::parse();
+pub(crate) fn run(Args { dir, rounds, receive }: Args) -> io::Result<()> {
     if let Some(address) = receive {
         let (mut stream, mut buffer) = (TcpStream::connect(address)?, vec![0; PIECE_BYTES]);
         while stream.read(&mut buffer)? > 0 {}
@@ -109,8 +106,8 @@ fn main() -> io::Result<()> {
     let body = async {
         let listener = Listener::bind(([127, 0, 0, 1], 0).into(), false)?;
         let mut command = std::process::Command::new(std::env::current_exe()?);
-        let mut receiver =
-            command.arg(format!("--receive={}", listener.local_address()?)).spawn()?;
+        let receive = format!("--receive={}", listener.local_address()?);
+        let mut receiver = command.args(["read-paths", &receive]).spawn()?;
         let socket = listener.accept().await?;
         for _ in 0..rounds {
             round(&dir.path().join("segment"), &socket).await?;

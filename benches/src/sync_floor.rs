@@ -4,10 +4,7 @@
 //! It writes a journal synchronously, and the same bytes again into 12 segments at an even pace.
 //! Two threads stand for the CPU time of a broker and its clients. It prints the p50, p90 and p99
 //! in ms, counted from each record's arrival.
-#![forbid(unsafe_code)]
-#![allow(clippy::disallowed_methods)]
 
-use clap::Parser;
 use runtime::buffer::ChunkWriter;
 use std::fs::File;
 use std::io;
@@ -32,8 +29,8 @@ const SEGMENT_WRITE_BYTES: usize = 128 << 10;
 const WRITES_PER_SYNC: usize = 37;
 const BUSY_PERIOD: Duration = Duration::from_micros(500);
 
-#[derive(Parser)]
-struct Args {
+#[derive(clap::Args)]
+pub(crate) struct Args {
     /// A directory on the disk to measure
     dir: PathBuf,
     /// The share of a core that each of the two other threads uses
@@ -95,8 +92,7 @@ fn compete(share: f64, is_done: &AtomicBool) {
     }
 }
 
-fn main() -> io::Result<()> {
-    let Args { dir, busy } = Args::parse();
+pub(crate) fn run(Args { dir, busy }: Args) -> io::Result<()> {
     let (mut random, mut buffer) =
         (vec![0; BUFFER_BYTES], ChunkWriter::with_capacity(BUFFER_BYTES));
     runtime::random::Random::new(1).fill(&mut random);

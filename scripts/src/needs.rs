@@ -1,7 +1,7 @@
 //! Lists the tools that each xtask subcommand installs before it enters a network namespace that
 //! has only loopback.
 
-use crate::bench::regressions;
+use crate::bench::{profile, regressions};
 use crate::check::{self, javascript_lint, python_lint};
 use crate::compat::operations::RELEASES;
 use crate::compat::{
@@ -75,7 +75,12 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
             "kafka" | "replicas" => vec![newest_kafka()],
             _ => Vec::new(),
         },
-        Verb::Profile { .. } => vec![tool(|| debian::ensure(&[("perf --version", "linux-perf")]))],
+        Verb::Profile { .. } => {
+            vec![
+                tool(profile::inferno),
+                tool(|| debian::ensure(&[("perf --version", "linux-perf")])),
+            ]
+        }
         Verb::Results(options) => kafka_if(options.needs_kafka()).into_iter().collect(),
     };
     tools.push(tool(crates::of_checkout));

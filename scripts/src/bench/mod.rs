@@ -3,12 +3,12 @@
 pub(crate) mod backends;
 pub(crate) mod comparison;
 pub(crate) mod deployment;
+pub(crate) mod failover;
 pub(crate) mod measure;
 pub(crate) mod produce_latency;
 pub(crate) mod profile;
 pub(crate) mod quotas;
 pub(crate) mod regressions;
-pub(crate) mod failover;
 pub(crate) mod restart;
 pub(crate) mod results;
 pub(crate) mod scale;

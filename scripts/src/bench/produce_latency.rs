@@ -2,15 +2,14 @@
 
 use crate::bench::measure::{loadgen_result, number, with_weir};
 use crate::bench::spread::Spread;
-use crate::support::steps::{self, Done, program, top};
+use crate::support::steps::{self, Done, program};
 
 const LOAD: &str = "--rate 100000 --partitions 12 --warmup 2s --duration 5s";
 const PERCENTILES: [&str; 3] = ["p50", "p90", "p99"];
 
 fn floor() -> Result<Vec<f64>, String> {
-    let dir = top().join("target");
-    let text = steps::output(&program("sync_floor").to_string_lossy(), &[&dir.to_string_lossy()])?;
-    let parse = |word: &str| word.parse().map_err(|_| format!("sync_floor printed {text}"));
+    let text = steps::output(&program("benches").to_string_lossy(), &["sync-floor", "target"])?;
+    let parse = |word: &str| word.parse().map_err(|_| format!("sync-floor printed {text}"));
     text.split_whitespace().map(parse).collect()
 }
 

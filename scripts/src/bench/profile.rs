@@ -2,11 +2,9 @@
 
 use crate::bench::measure::with_program;
 use crate::support::steps::{self, Done, top, works};
-use inferno::collapse::Collapse;
-use inferno::collapse::perf::{Folder, Options as FoldOptions};
-use inferno::flamegraph::{Options as GraphOptions, from_lines};
+use crate::tools::install;
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use testkit::Command;
 
@@ -52,6 +50,20 @@ pub(crate) const NAMES: [&str; SCENARIOS.len()] =
 /// millisecond.
 const SAMPLES_HZ: &str = "1997";
 const SHOWN: usize = 30;
+const INFERNO_VERSION: &str = "0.12.8";
+
+/// Returns the directory of inferno's programs, which draw flame graphs. The first call builds them.
+pub(crate) fn inferno() -> Result<PathBuf, String> {
+    let root = top().join("target/compat/inferno");
+    install::once(&root, INFERNO_VERSION, || {
+        let line = format!(
+            "install inferno@{INFERNO_VERSION} --locked --quiet --debug --root . \
+             --no-default-features --features cli --bin inferno-collapse-perf --bin inferno-flamegraph"
+        );
+        install::download(&root, "cargo", &line.split(' ').collect::<Vec<_>>())
+    })?;
+    Ok(root.join("bin"))
+}
 
 pub(crate) fn run(name: &str, seconds: u64) -> Done {
     if !works("perf", &["--version"]) {
@@ -97,20 +109,19 @@ pub(crate) fn run(name: &str, seconds: u64) -> Done {
 }
 
 fn draw(scenario: &Scenario, samples: &Path, target: &Path) -> Done {
-    let output = Command::new("perf")
-        .args(["script", "--no-inline", "-i"])
-        .arg(samples)
-        .stderr(Stdio::null())
-        .output()
-        .map_err(|error| format!("perf: {error}"))?;
-    let mut folded = Vec::new();
-    Folder::from(FoldOptions::default())
-        .collapse(&output.stdout[..], &mut folded)
-        .map_err(|error| format!("perf script: {error}"))?;
-    let folded = String::from_utf8_lossy(&folded).into_owned();
+    let (name, inferno) = (scenario.name, inferno()?);
+    let [folded, svg] =
+        ["folded", "svg"].map(|extension| target.join(format!("{name}.{extension}")));
+    let shell = |script: &str, paths: [&Path; 2]| {
+        let [inferno, input, output] = [&inferno, paths[0], paths[1]].map(Path::to_string_lossy);
+        steps::output("sh", &["-c", script, &inferno, &input, &output])
+    };
+    let collapse = r#"perf script --no-inline -i "$1" | "$0/inferno-collapse-perf" >"$2""#;
+    shell(collapse, [samples, &folded])?;
+    let stacks = steps::read(&folded)?;
     let mut own: BTreeMap<&str, u64> = BTreeMap::new();
     let mut total = 0;
-    for (stack, count) in folded.lines().filter_map(|line| line.rsplit_once(' ')) {
+    for (stack, count) in stacks.lines().filter_map(|line| line.rsplit_once(' ')) {
         let count: u64 = count.parse().unwrap_or(0);
         *own.entry(stack.rsplit(';').next().unwrap_or(stack)).or_default() += count;
         total += count;
@@ -124,12 +135,8 @@ fn draw(scenario: &Scenario, samples: &Path, target: &Path) -> Done {
     for (name, count) in own.iter().take(SHOWN) {
         println!("  {:>5.1} %  {name}", *count as f64 * 100.0 / total as f64);
     }
-    let mut options = GraphOptions::default();
-    options.title = format!("weir, {}: {}", scenario.name, scenario.load);
-    let svg = target.join(format!("{}.svg", scenario.name));
-    let file = std::fs::File::create(&svg).map_err(|e| format!("{}: {e}", svg.display()))?;
-    from_lines(&mut options, folded.lines(), file)
-        .map_err(|error| format!("{}: {error}", svg.display()))?;
+    let title = format!("weir, {name}: {}", scenario.load);
+    shell(&format!(r#""$0/inferno-flamegraph" --title '{title}' "$1" >"$2""#), [&folded, &svg])?;
     let shown = svg.strip_prefix(top()).unwrap_or(&svg);
     println!("flame graph: {}", shown.display());
     Ok(())

@@ -51,7 +51,7 @@ fn tolerance(name: &str) -> (f64, f64) {
 pub(crate) fn check_counts() -> Done {
     println!("==> bench --check, without instructions");
     steps::build_programs(&["benches"])?;
-    let now = broker_counts(&top().join("target/debug/counts"))?;
+    let now = broker_counts(&top().join("target/debug/benches"))?;
     fail_if_worse(compare("broker, per 1,000 records", &committed()?.broker, &now))
 }
 
@@ -173,7 +173,7 @@ fn worse(committed: &Counts, measured: &Counts) -> Vec<String> {
     worse
 }
 
-/// Builds the programs `steps` and `counts`, and returns the path of `steps`.
+/// Builds the programs `steps` and `benches`, and returns the path of `steps`.
 fn build(tree: &Path, target: &Path) -> Result<PathBuf, String> {
     let mut cargo = Command::new("cargo");
     // Selecting loadgen gives the installed programs' cargo features, so their build is reused.
@@ -188,7 +188,7 @@ fn build(tree: &Path, target: &Path) -> Result<PathBuf, String> {
         "--bin",
         "steps",
     ]);
-    cargo.args(["--bin", "counts", "--target-dir"]).arg(target);
+    cargo.args(["--bin", "benches", "--target-dir"]).arg(target);
     capture(cargo.current_dir(tree))?;
     Ok(target.join("release/steps"))
 }
@@ -201,7 +201,7 @@ pub(crate) fn install_valgrind() -> Done {
 /// Takes all measurements with the programs from `build`.
 fn measure(program: &Path) -> Result<Measured, String> {
     install_valgrind()?;
-    let broker = broker_counts(&program.with_file_name("counts"))?;
+    let broker = broker_counts(&program.with_file_name("benches"))?;
     let mut instructions = Counts::new();
     for name in capture(Command::new(program).arg("list"))?.0.lines() {
         instructions.insert(name.to_owned(), instructions_of(program, name)?);
@@ -212,10 +212,10 @@ fn measure(program: &Path) -> Result<Measured, String> {
     Ok(Measured { machine: machine()?, instructions, broker })
 }
 
-/// Runs the program `counts` and returns the broker's counts for each scripted load.
+/// Runs `benches counts` and returns the broker's counts for each scripted load.
 fn broker_counts(program: &Path) -> Result<Counts, String> {
     let mut broker = Counts::new();
-    let output = capture(&mut Command::new(program))?.0;
+    let output = capture(Command::new(program).arg("counts"))?.0;
     let is_on_epoll = output.contains("I/O back end: epoll");
     if is_on_epoll {
         println!("    skipped: counts of system calls and wake-ups: their baseline is io_uring's");

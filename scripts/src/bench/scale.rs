@@ -24,8 +24,8 @@ pub(crate) fn limits() -> Done {
         "--transaction.state.log.num.partitions=1",
     ];
     with_weir(&flags, |address, pid, _| {
-        let args = ["--bootstrap-server", address, "--broker-pid", &pid.to_string()];
-        steps::run(&program("scale").to_string_lossy(), &args)
+        let args = ["limits", "--bootstrap-server", address, "--broker-pid", &pid.to_string()];
+        steps::run(&program("benches").to_string_lossy(), &args)
     })
 }
 

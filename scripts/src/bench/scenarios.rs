@@ -2,7 +2,7 @@
 
 use crate::bench::comparison::suites::{Extent, ONE_NODE, Suite, THREE_NODES};
 use crate::bench::{backends, failover, produce_latency, quotas, restart, scale, sink, tiered};
-use crate::support::steps::{self, Done, top};
+use crate::support::steps::{self, Done};
 use std::path::PathBuf;
 
 pub(crate) const NAMES: [&str; 13] = [
@@ -61,6 +61,6 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
 }
 
 fn read_paths(rounds: usize) -> Done {
-    let [program, dir] = [steps::program("read_paths"), top().join("target")];
-    steps::run(&program.to_string_lossy(), &[&dir.to_string_lossy(), &format!("--rounds={rounds}")])
+    let args = ["read-paths", "target", &format!("--rounds={rounds}")];
+    steps::run(&steps::program("benches").to_string_lossy(), &args)
 }

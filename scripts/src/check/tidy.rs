@@ -135,17 +135,9 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("loadgen", &["model", "runtime", "wire", "client", "http", "weir", "properties"]),
     (
         "benches",
-        &[
-            "model",
-            "runtime",
-            "wire",
-            "storage",
-            "partition",
-            "broker",
-            "config",
-        ],
+        &["model", "runtime", "wire", "storage", "partition", "broker", "config", "object_store"],
     ),
-    ("scripts", &["object_store", "testkit"]),
+    ("scripts", &["testkit"]),
 ];
 
 /// The folders of the crates whose messages only developers read.

@@ -38,7 +38,7 @@ fn bytes_between(cluster: &ThreeNodeCluster) -> Result<f64, String> {
 
 /// Prints one row. Returns the bytes between brokers, the PUTs and the GETs, per second.
 fn measure(name: &str, through_bucket: bool, hangs: bool) -> Result<[f64; 3], String> {
-    let store = Store::start();
+    let store = Store::start()?;
     let flags =
         [store.flags(), vec!["--broker.rack={id}".to_owned(), "--weir.shards=1".to_owned()]];
     let cluster = ThreeNodeCluster::start_with(&flags.concat())?;

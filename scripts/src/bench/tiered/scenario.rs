@@ -124,7 +124,7 @@ fn produced_bytes(result: &str) -> Result<f64, String> {
 
 pub(crate) fn run(rounds: usize, is_trial: bool) -> Done {
     let (plan, rounds) = if is_trial { (&TRIAL, 1) } else { (&FULL, rounds.clamp(1, ROUNDS_MAX)) };
-    let store = Store::start();
+    let store = Store::start()?;
     println!("the store adds {} ms to every request", LATENCY.as_millis());
     upload_cost(plan, &store, rounds)?;
     with_broker(&store, &[&format!("--weir.remote.cache.bytes={}", plan.cache_bytes)], |broker| {

@@ -1,15 +1,26 @@
-//! The fake S3 server of the tiered storage benchmarks, and a plain parallel download from it,
-//! which is the baseline for the broker's read rate.
+//! Controls `benches fake-store`, the S3 server of the tiered storage benchmarks. A plain parallel
+//! download from it is the baseline for the broker's read rate.
 
-use object_store::fake::{BUCKET, FakeThread, Fault, Operation};
+use crate::support::steps::program;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::process::{Child, Stdio};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+use testkit::Command;
 
 pub(super) const LATENCY: Duration = Duration::from_millis(50);
 
-pub(super) struct Store(FakeThread);
+/// The running server, which exits when this value is dropped.
+pub(super) struct Store(Mutex<Child>);
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        // `wait` first closes the server's standard input.
+        let _ = self.0.get_mut().map(Child::wait);
+    }
+}
 
 /// Reads the status line and headers of an HTTP response, and returns the length of its body.
 fn read_head(stream: &mut impl BufRead) -> io::Result<usize> {
@@ -24,58 +35,72 @@ fn read_head(stream: &mut impl BufRead) -> io::Result<usize> {
 }
 
 impl Store {
-    pub(super) fn start() -> Self {
-        let server = FakeThread::start();
-        server.with(|store| store.serve_benchmark(LATENCY));
-        Self(server)
+    pub(super) fn start() -> Result<Self, String> {
+        let mut server = Command::new(program("benches"));
+        server.args(["fake-store", &format!("--latency-ms={}", LATENCY.as_millis())]);
+        let server = server.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        Ok(Self(Mutex::new(server.map_err(|error| format!("benches fake-store: {error}"))?)))
+    }
+
+    /// Sends a command, and returns the words of the response. Panics if the server has exited.
+    fn execute(&self, command: &str) -> Vec<String> {
+        let mut server = self.0.lock().expect("no earlier command has panicked");
+        writeln!(server.stdin.as_mut().expect("piped"), "{command}").expect("the store runs");
+        let response = BufReader::new(server.stdout.as_mut().expect("piped")).lines().next();
+        let response = response.and_then(Result::ok).expect("the store responds");
+        response.split_whitespace().map(str::to_owned).collect()
     }
 
     /// The broker's flags for this store.
     pub(super) fn flags(&self) -> Vec<String> {
-        self.0.settings("weir").iter().map(|(name, value)| format!("--{name}={value}")).collect()
+        self.execute("flags")
     }
 
     /// Makes the store ignore CRC-32C, so that brokers that start later fall back to MD5.
     pub(super) fn set_ignores_crc32c(&self, ignores: bool) {
-        self.0.with(move |store| store.set_faults(move |_| ignores.then_some(Fault::IgnoreCrc32c)));
+        self.execute(if ignores { "ignore-crc32c" } else { "recover" });
     }
 
     /// The PUTs and the GETs so far.
     pub(super) fn requests(&self) -> [f64; 2] {
-        self.0.with(|store| [Operation::Put, Operation::Get].map(|kind| store.count(kind) as f64))
+        let counts = self.execute("requests");
+        [0, 1].map(|at| counts[at].parse().expect("a count"))
     }
 
     /// Makes the store stop responding.
     pub(super) fn hang(&self) {
-        self.0.with(|store| store.set_faults(|_| Some(Fault::Delay(Duration::from_secs(3600)))));
+        self.execute("hang");
     }
 
     /// Deletes all objects from the fake S3 server to free their memory, after the brokers of a
     /// measurement have stopped.
     pub(super) fn clear(&self) {
-        self.0.with(|store| store.keys().iter().for_each(|key| _ = store.remove(key)));
+        self.execute("clear");
     }
 
-    /// The key and the size of each object that holds records.
+    /// The URL path and the size of each object that holds records.
     pub(super) fn data_objects(&self) -> Vec<(String, usize)> {
-        let mut objects = self.0.with(|store| store.sizes());
-        objects.retain(|(key, _)| key.ends_with(".data"));
-        objects
+        let data_object = |word: &String| {
+            let (path, bytes) =
+                word.rsplit_once('=').filter(|(path, _)| path.ends_with(".data"))?;
+            Some((path.to_owned(), bytes.parse().expect("a size")))
+        };
+        self.execute("objects").iter().filter_map(data_object).collect()
     }
 
     /// Downloads all data objects with parallel ranged GETs, and returns bytes per second.
     pub(super) fn download(&self, connections: usize, range_bytes: usize) -> Result<f64, String> {
-        let objects = self.data_objects();
+        let (objects, address) = (self.data_objects(), self.execute("address").concat());
         let mut requests = Vec::new();
-        for (key, size) in &objects {
+        for (path, size) in &objects {
             requests.extend((0..*size).step_by(range_bytes).map(|first| {
                 let last = first + range_bytes - 1;
-                format!("GET /{BUCKET}/{key} HTTP/1.1\r\nRange: bytes={first}-{last}\r\n\r\n")
+                format!("GET {path} HTTP/1.1\r\nRange: bytes={first}-{last}\r\n\r\n")
             }));
         }
         let (next, started) = (AtomicUsize::new(0), Instant::now());
         let download = || -> io::Result<usize> {
-            let mut stream = BufReader::new(TcpStream::connect(self.0.address())?);
+            let mut stream = BufReader::new(TcpStream::connect(&address)?);
             let (mut body, mut received) = (vec![0; range_bytes], 0);
             while let Some(request) = requests.get(next.fetch_add(1, Relaxed)) {
                 stream.get_mut().write_all(request.as_bytes())?;

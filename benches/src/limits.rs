@@ -1,10 +1,7 @@
 //! Fills a running broker up to its limits, and checks that it rejects one more of each item.
-#![forbid(unsafe_code)]
-#![allow(clippy::disallowed_methods)]
 
 use benches::metadata_load::{GROUP, MetadataLoad, Refused, in_batches, patiently};
 use benches::{Client, frame};
-use clap::Parser;
 use model::limits::PARTITIONS_MAX;
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId, TopicRef};
 use std::net::TcpStream;
@@ -15,8 +12,8 @@ use wire::messages::{
 };
 use wire::{ApiKey, produce};
 
-#[derive(Parser)]
-struct Args {
+#[derive(clap::Args)]
+pub(crate) struct Args {
     /// A single broker without topics, with an authorizer and one partition in each internal topic
     #[arg(long)]
     bootstrap_server: String,
@@ -25,8 +22,7 @@ struct Args {
     broker_pid: u32,
 }
 
-fn main() {
-    let args = Args::parse();
+pub(crate) fn run(args: &Args) {
     let stream = TcpStream::connect(&args.bootstrap_server).expect("the broker listens");
     let mut load = MetadataLoad::new(Client::new(stream, 16 << 20), 1);
     reach_limits(&mut load);
