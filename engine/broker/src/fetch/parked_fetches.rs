@@ -2,7 +2,7 @@
 //!
 //! When a partition advances, this shard repeats the read and sends the result. Notifying the
 //! requesting shard instead would wake both threads again, and wake-ups dominate the cost of a hop
-//! (`benches/mailbox.rs`).
+//! (`benches/components/mailbox.rs`).
 
 use crate::fetch::pending_requests::Token;
 use crate::network::request::Request;

@@ -1,7 +1,7 @@
 //! Benchmarks the decoding of Produce and Fetch requests and the encoding of their responses.
 
 use benches::{FETCH_LIMITS, fetched};
-use criterion::{Criterion, criterion_group, criterion_main};
+use criterion::Criterion;
 use model::{ErrorCode, Offset, TopicId, TopicRef};
 use std::hint::black_box;
 use wire::fetch::{self, FetchHead, FetchPosition, FetchRequest};
@@ -11,7 +11,7 @@ use wire::produce::{self, ProduceRequest, ProduceResult};
 
 const HEAD: FetchHead<'_> = FetchHead { error: ErrorCode::None, session_id: 0, included: None };
 
-fn wire_decode(c: &mut Criterion) {
+pub(crate) fn wire_decode(c: &mut Criterion) {
     for partitions in [1, 100] {
         let records = [0; 1024];
         let mut bytes = Vec::new();
@@ -62,6 +62,3 @@ fn wire_decode(c: &mut Criterion) {
         println!("  check: {partitions} partitions read and answered, {} bytes", out.len());
     }
 }
-
-criterion_group!(benches, wire_decode);
-criterion_main!(benches);

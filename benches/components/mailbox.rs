@@ -1,9 +1,9 @@
 //! Benchmarks a request and its response between two shards, where the receiving shard is asleep.
 
-use criterion::{Criterion, criterion_group, criterion_main};
+use criterion::Criterion;
 use runtime::{Io, Runtime, mailbox, thread};
 
-fn hop(c: &mut Criterion) {
+pub(crate) fn hop(c: &mut Criterion) {
     let mut seats = mailbox::mesh::<u64>(2);
     let (second, first) = (seats.pop().expect("two"), seats.pop().expect("two"));
     let cpus = thread::cpus();
@@ -41,6 +41,3 @@ fn hop(c: &mut Criterion) {
     println!("  check: {requested} messages came back as they went");
     echo.expect("a thread").join().expect("no panic");
 }
-
-criterion_group!(benches, hop);
-criterion_main!(benches);

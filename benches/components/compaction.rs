@@ -1,8 +1,6 @@
 //! Benchmarks log compaction on one core, which reads and checksums the whole log twice.
 
-#![allow(clippy::disallowed_methods)]
-
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{Criterion, Throughput};
 use model::record_batch::BatchBuilder;
 use model::{
     Compression, LeaderEpoch, LogSettings, Offset, PartitionIndex, RecordBatch, TopicId,
@@ -64,7 +62,7 @@ async fn compacted(log: &Log) -> (Duration, u64, u64) {
     (began.elapsed(), done.bytes_before, done.bytes_after)
 }
 
-fn compaction(c: &mut Criterion) {
+pub(crate) fn compaction(c: &mut Criterion) {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-bench").expect("a directory");
     let runtime = Runtime::new(Io::Host).expect("a runtime");
     let cache = TailCache::new(16 << 20);
@@ -100,6 +98,3 @@ fn compaction(c: &mut Criterion) {
     }
     group.finish();
 }
-
-criterion_group!(benches, compaction);
-criterion_main!(benches);

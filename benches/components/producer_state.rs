@@ -2,7 +2,7 @@
 //! state.
 
 use benches::batch;
-use criterion::{Criterion, criterion_group, criterion_main};
+use criterion::Criterion;
 use model::record_batch::BatchBuilder;
 use model::{Compression, Offset, Producer, ProducerId, RecordBatch};
 use partition::{Admission, Producers};
@@ -18,7 +18,7 @@ fn produced(id: i64, sequence: i32) -> Vec<u8> {
     builder.finish(Compression::None).to_vec()
 }
 
-fn producer_state(c: &mut Criterion) {
+pub(crate) fn producer_state(c: &mut Criterion) {
     let mut group = c.benchmark_group("producer state");
     // The batches of many producers alternate, as in a busy partition. Sequence numbers do not
     // advance, so each batch is new once and a duplicate afterwards.
@@ -46,6 +46,3 @@ fn producer_state(c: &mut Criterion) {
     assert!(matches!(producers.admit(known, None), Ok(Admission::Duplicate(_))));
     println!("  check: {} producers known", producers.iter().count());
 }
-
-criterion_group!(benches, producer_state);
-criterion_main!(benches);

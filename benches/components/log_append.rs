@@ -1,9 +1,7 @@
 //! Benchmarks appends to a log, reads from the tail cache, and fsyncs of many partitions at once.
 
-#![allow(clippy::disallowed_methods)]
-
 use benches::batch;
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{Criterion, Throughput};
 use model::{
     LeaderEpoch, LogSettings, Offset, PartitionIndex, RecordBatch, TopicId, TopicPartition,
 };
@@ -57,7 +55,7 @@ async fn sync_all(logs: &[Rc<Log>], bytes: &[u8]) {
     done.until(|| (left.get() == 0).then_some(())).await;
 }
 
-fn log_append(c: &mut Criterion) {
+pub(crate) fn log_append(c: &mut Criterion) {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-bench").expect("a directory");
     let runtime = Runtime::new(Io::Host).expect("a runtime");
     let cache = TailCache::new(64 << 20);
@@ -147,10 +145,7 @@ fn many_syncs(c: &mut Criterion, records: u32, record_bytes: usize) {
     group.finish();
 }
 
-fn small_syncs(c: &mut Criterion) {
+pub(crate) fn small_syncs(c: &mut Criterion) {
     many_syncs(c, 1, 200);
     many_syncs(c, 4, 900);
 }
-
-criterion_group!(benches, log_append, small_syncs);
-criterion_main!(benches);

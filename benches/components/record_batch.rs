@@ -2,11 +2,11 @@
 //! of a batch.
 
 use benches::batch;
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{Criterion, Throughput};
 use model::{Compression, RecordBatch, walk_records};
 use std::hint::black_box;
 
-fn record_batch(c: &mut Criterion) {
+pub(crate) fn record_batch(c: &mut Criterion) {
     for (name, records) in [("4KiB", 4), ("64KiB", 63), ("1MiB", 1000)] {
         let bytes = batch(records, 1024);
         let mut group = c.benchmark_group(format!("record_batch/{name}"));
@@ -27,7 +27,7 @@ fn record_batch(c: &mut Criterion) {
 
 /// Measures what checking each record adds to the checksum of a 16 KiB batch, the default size in
 /// clients.
-fn walk(c: &mut Criterion) {
+pub(crate) fn walk(c: &mut Criterion) {
     for (name, value_bytes) in [("100B", 100), ("1KiB", 1024)] {
         let records = (16 * 1024 / (value_bytes + 10)) as u32;
         let bytes = batch(records, value_bytes);
@@ -55,6 +55,3 @@ fn walk(c: &mut Criterion) {
         group.finish();
     }
 }
-
-criterion_group!(benches, record_batch, walk);
-criterion_main!(benches);
