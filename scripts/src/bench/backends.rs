@@ -1,6 +1,6 @@
 //! `bench backends`: the broker's CPU per record on epoll and on io_uring, at the default load.
 
-use crate::bench::measure::{loadgen_result, median, number, with_weir};
+use crate::bench::measure::{loadgen_result, median, number, start_weir};
 use crate::support::steps::Done;
 
 const LOAD: &str = "--rate 100000 --partitions 12 --warmup 3s --duration 10s";
@@ -16,13 +16,11 @@ pub(crate) fn run(rounds: usize) -> Done {
     let mut found: [[Vec<f64>; 3]; 2] = Default::default();
     for round in 0..rounds.max(1) {
         for side in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
-            with_weir(&["--weir.io", ["uring", "epoll"][side]], |address, pid, home| {
-                let result = loadgen_result(LOAD, address, pid, &home.join("result"))?;
-                for (values, figure) in found[side].iter_mut().zip(FIGURES) {
-                    values.push(number(&result, figure)?);
-                }
-                Ok(())
-            })?;
+            let broker = start_weir(&["--weir.io", ["uring", "epoll"][side]])?;
+            let result = loadgen_result(&broker, LOAD)?;
+            for (values, figure) in found[side].iter_mut().zip(FIGURES) {
+                values.push(number(&result, figure)?);
+            }
         }
     }
     let [uring, epoll] = found.map(|side| side.map(median));

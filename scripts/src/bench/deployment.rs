@@ -1,18 +1,15 @@
 //! Runs Weir or Apache Kafka on one node or on several combined nodes, from equivalent settings.
 
-use crate::bench::measure::{cpu_s, proc_field};
+use crate::bench::measure::{admin, cpu_s, proc_field};
 use crate::compat::security::certificates;
 use crate::support::kafka;
-use crate::support::server_process::{PARTITIONS, Server, spawn};
+use crate::support::server_process::{PARTITIONS, spawn};
 use crate::support::steps::{self, Done, program, top, write};
 use std::fmt::Display;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use testkit::Command;
-use testkit::free_address;
-
-const START_TIMEOUT: Duration = Duration::from_secs(180);
+use testkit::{Command, HANG_TIMEOUT, Process, free_address};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Software {
@@ -38,7 +35,7 @@ pub(crate) struct Deployment {
     pub(crate) tls_servers: String,
     /// The time from the start of the processes to the first response to a metadata request.
     pub(crate) startup_s: f64,
-    nodes: Vec<Server>,
+    nodes: Vec<Process>,
 }
 
 /// The listeners of one node.
@@ -78,12 +75,12 @@ impl Deployment {
         for (id, mut command) in commands.into_iter().enumerate() {
             deployment.nodes.push(spawn(&mut command, &deployment.home.join(id.to_string()))?);
         }
-        deployment.wait_until_serving(started)?;
-        deployment.startup_s = started.elapsed().as_secs_f64();
+        deployment.startup_s = deployment.measure_startup_s(started)?;
         Ok(deployment)
     }
 
-    fn wait_until_serving(&mut self, started: Instant) -> Done {
+    /// Probes at a fixed short interval, because the backoff of `eventually` would add to the time.
+    fn measure_startup_s(&mut self, started: Instant) -> Result<f64, String> {
         loop {
             let listens = self.servers.split(',').all(|server| TcpStream::connect(server).is_ok());
             let serves = |count| match count {
@@ -93,10 +90,10 @@ impl Deployment {
                     .is_ok_and(|brokers| brokers.matches("unfenced").count() == count),
             };
             if listens && serves(self.nodes.len()) {
-                return Ok(());
+                return Ok(started.elapsed().as_secs_f64());
             }
-            let has_exited = |node: &mut Server| !matches!(node.0.try_wait(), Ok(None));
-            if self.nodes.iter_mut().any(has_exited) || started.elapsed() > START_TIMEOUT {
+            let has_exited = |node: &mut Process| !matches!(node.try_wait(), Ok(None));
+            if self.nodes.iter_mut().any(has_exited) || started.elapsed() > HANG_TIMEOUT {
                 let (name, logs) = (self.software.name(), self.home.display());
                 return Err(format!("{name} did not start; see the logs in {logs}"));
             }
@@ -106,8 +103,7 @@ impl Deployment {
 
     /// Runs an admin command of `weir`, which works with either software.
     fn admin(&self, words: &str) -> Result<String, String> {
-        let args: Vec<&str> = words.split(' ').chain(["-b", &self.servers]).collect();
-        steps::output(&program("weir").to_string_lossy(), &args)
+        admin(&self.servers, words)
     }
 
     /// Creates a topic with a replica on every node.
@@ -131,11 +127,11 @@ impl Deployment {
 
     /// The process IDs, separated by commas.
     pub(crate) fn pids(&self) -> String {
-        self.nodes.iter().map(|node| node.0.id().to_string()).collect::<Vec<_>>().join(",")
+        self.nodes.iter().map(|node| node.id().to_string()).collect::<Vec<_>>().join(",")
     }
 
     fn sum(&self, of: impl Fn(u32) -> Result<f64, String>) -> Result<f64, String> {
-        self.nodes.iter().map(|node| of(node.0.id())).sum()
+        self.nodes.iter().map(|node| of(node.id())).sum()
     }
 
     pub(crate) fn cpu_s(&self) -> Result<f64, String> {

@@ -1,78 +1,42 @@
 //! Starts a server, runs loadgen against it, and reads the measurements for a benchmark.
 
-use crate::support::steps::{self, Done, top};
-use std::io::{BufRead, BufReader};
+use crate::support::steps::{self, program};
+use crate::support::weir;
 use std::process::Stdio;
-use testkit::Command;
+use testkit::{Broker, Command};
 
-/// The arguments with which benchmarks start `weir`.
-pub(crate) const WEIR_ARGS: [&str; 3] = ["serve", "--listen", "127.0.0.1:0"];
-
-/// Runs loadgen against a broker and returns the content of its result.json.
-pub(crate) fn loadgen_result(
-    args: &str,
-    address: &str,
-    broker_pid: u32,
-    output: &std::path::Path,
-) -> Result<String, String> {
-    loadgen_output(args, address, broker_pid, output, "result.json")
+/// Starts a fresh broker for a benchmark.
+pub(crate) fn start_weir(args: &[&str]) -> Result<Broker, String> {
+    weir::start_fresh(&program("weir"), "bench", args)
 }
 
-/// Runs any loadgen command against a broker and returns the content of the output file `file`.
-pub(crate) fn loadgen_output(
-    args: &str,
-    address: &str,
-    broker_pid: u32,
-    output: &std::path::Path,
-    file: &str,
-) -> Result<String, String> {
-    let status = Command::new(steps::program("loadgen"))
-        .args(args.split_whitespace())
-        .args(["--quiet", "--bootstrap-server", address])
-        .args(["--broker-pid", &broker_pid.to_string(), "--output"])
-        .arg(output)
+/// Runs loadgen against a broker or its cluster, and returns the content of its result.json.
+pub(crate) fn loadgen_result(broker: &Broker, flags: &str) -> Result<String, String> {
+    let output = broker.home().join("result");
+    let _ = std::fs::remove_dir_all(&output);
+    let status = Command::new(program("loadgen"))
+        .args(flags.split_whitespace())
+        .args(["--quiet", "--bootstrap-server", &broker.address])
+        .args(["--broker-pid", &broker.pid().to_string(), "--output"])
+        .arg(&output)
         .stdout(Stdio::null())
         .status()
         .map_err(|error| format!("loadgen: {error}"))?;
-    let result = std::fs::read_to_string(output.join(file));
+    let result = std::fs::read_to_string(output.join("result.json"));
     result.map_err(|_| format!("loadgen left no result: {status}"))
 }
 
-/// Starts a fresh broker and runs `body` with its address, process ID and directory.
-pub(crate) fn with_weir(
-    args: &[&str],
-    body: impl FnOnce(&str, u32, &std::path::Path) -> Done,
-) -> Done {
-    with_program(&steps::program("weir"), "bench", args, body)
+/// Runs a `weir` admin command against a broker or its cluster, and returns its output.
+pub(crate) fn admin(servers: &str, words: &str) -> Result<String, String> {
+    let args: Vec<&str> = words.split(' ').chain(["-b", servers]).collect();
+    steps::output(&program("weir").to_string_lossy(), &args)
 }
 
-/// Like `with_weir`, for any program that prints `listening on ADDRESS` first.
-pub(crate) fn with_server(
-    program: &std::path::Path,
-    home: &str,
-    args: &[&str],
-    body: impl FnOnce(&str, u32, &std::path::Path) -> Done,
-) -> Done {
-    let home = top().join("target").join(home);
-    let _ = std::fs::remove_dir_all(&home);
-    std::fs::create_dir_all(&home).map_err(|error| error.to_string())?;
-    let mut server = Command::new(program)
-        .args(args)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .map_err(|error| format!("{}: {error}", program.display()))?;
-    let mut line = String::new();
-    let stdout = server.stdout.take().expect("piped");
-    let read = BufReader::new(stdout).read_line(&mut line);
-    let done = match (read, line.trim().strip_prefix("listening on ")) {
-        (Ok(_), Some(address)) => body(address, server.id(), &home),
-        _ => Err(format!("{} did not start", program.display())),
-    };
-    let _ = server.kill();
-    let _ = server.wait();
-    let _ = std::fs::remove_dir_all(&home);
-    done
+/// The values of the broker's series that start with `name`.
+pub(crate) fn series(broker: &Broker, name: &str) -> Result<Vec<f64>, String> {
+    let page = broker.get("/metrics").map_err(|error| format!("/metrics: {error}"))?;
+    let lines = page.lines().filter(|line| line.starts_with(name));
+    Ok(lines.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).collect())
 }
 
 pub(crate) fn median(mut values: Vec<f64>) -> f64 {
@@ -85,18 +49,6 @@ pub(crate) fn number(result: &str, pointer: &str) -> Result<f64, String> {
         serde_json::from_str(result).map_err(|error| error.to_string())?;
     let value = json.pointer(pointer).and_then(serde_json::Value::as_f64);
     value.ok_or_else(|| format!("the result has no {pointer}"))
-}
-
-/// Like `with_weir`, for another build of the broker, with `target/<home>` as its directory.
-pub(crate) fn with_program(
-    weir: &std::path::Path,
-    home: &str,
-    args: &[&str],
-    body: impl FnOnce(&str, u32, &std::path::Path) -> Done,
-) -> Done {
-    let data = top().join("target").join(home).join("data");
-    let data = ["--data-dir", data.to_str().ok_or("the checkout's name is no text")?];
-    with_server(weir, home, &[&WEIR_ARGS[..], args, &data].concat(), body)
 }
 
 /// Returns the CPU seconds that a process has used so far, from /proc/PID/stat.

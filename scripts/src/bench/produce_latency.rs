@@ -1,6 +1,6 @@
 //! Compares the produce latency of the default load with the floor that the machine's disk sets.
 
-use crate::bench::measure::{loadgen_result, number, with_weir};
+use crate::bench::measure::{loadgen_result, number, start_weir};
 use crate::bench::spread::Spread;
 use crate::support::steps::{self, Done, program};
 
@@ -14,15 +14,8 @@ fn floor() -> Result<Vec<f64>, String> {
 }
 
 fn weir() -> Result<Vec<f64>, String> {
-    let mut latencies = Vec::new();
-    with_weir(&[], |address, pid, home| {
-        let result = loadgen_result(LOAD, address, pid, &home.join("result"))?;
-        for name in PERCENTILES {
-            latencies.push(number(&result, &format!("/latency/produce/{name}_ms"))?);
-        }
-        Ok(())
-    })?;
-    Ok(latencies)
+    let result = loadgen_result(&start_weir(&[])?, LOAD)?;
+    PERCENTILES.iter().map(|name| number(&result, &format!("/latency/produce/{name}_ms"))).collect()
 }
 
 pub(crate) fn run(rounds: usize) -> Done {

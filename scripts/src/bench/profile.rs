@@ -1,12 +1,12 @@
 //! Profiles the broker under load, and writes a flame graph and its most expensive functions.
 
-use crate::bench::measure::with_program;
 use crate::support::steps::{self, Done, top, works};
+use crate::support::weir;
 use crate::tools::install;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use testkit::Command;
+use testkit::{Command, Process};
 
 /// A named loadgen workload and its broker arguments.
 struct Scenario {
@@ -85,26 +85,23 @@ pub(crate) fn run(name: &str, seconds: u64) -> Done {
         return Err("the broker does not build with frame pointers".into());
     }
     let samples = target.join(format!("{name}.perf"));
-    with_program(&target.join("release/weir"), "bench", scenario.broker, |address, pid, home| {
-        let warm_up_s = 3;
-        let mut load = Command::new(steps::program("loadgen"))
+    let broker = weir::start_fresh(&target.join("release/weir"), "bench", scenario.broker)?;
+    let warm_up_s = 3;
+    let load = Process::spawn(
+        Command::new(steps::program("loadgen"))
             .args(scenario.load.split(' '))
             .args(["--warmup", "1s", "--quiet", "--duration"])
             .arg(format!("{}s", seconds + warm_up_s))
-            .args(["--bootstrap-server", address, "--output"])
-            .arg(home.join("result"))
-            .stdout(Stdio::null())
-            .spawn()
-            .map_err(|error| format!("loadgen: {error}"))?;
-        std::thread::sleep(std::time::Duration::from_secs(warm_up_s));
-        let (pid, seconds) = (pid.to_string(), seconds.to_string());
-        let path = samples.display().to_string();
-        let record = ["record", "-q", "-g", "-F", SAMPLES_HZ, "-p", &pid, "-o", &path, "--"];
-        let recorded = steps::run("perf", &[&record[..], &["sleep", &seconds]].concat());
-        let _ = load.kill();
-        let _ = load.wait();
-        recorded
-    })?;
+            .args(["--bootstrap-server", &broker.address, "--output"])
+            .arg(broker.home().join("result"))
+            .stdout(Stdio::null()),
+    )?;
+    std::thread::sleep(std::time::Duration::from_secs(warm_up_s));
+    let (pid, seconds) = (broker.pid().to_string(), seconds.to_string());
+    let path = samples.display().to_string();
+    let record = ["record", "-q", "-g", "-F", SAMPLES_HZ, "-p", &pid, "-o", &path, "--"];
+    steps::run("perf", &[&record[..], &["sleep", &seconds]].concat())?;
+    drop((load, broker));
     draw(scenario, &samples, &target)
 }
 

@@ -1,7 +1,7 @@
 //! Measures what client quotas cost while they are not exceeded, and how well they protect the
 //! latency of one tenant from another. docs/internals/benchmarks.md describes the method.
 
-use crate::bench::measure::{loadgen_result, number, with_weir};
+use crate::bench::measure::{loadgen_result, number, series, start_weir};
 use crate::bench::spread::Spread;
 use crate::support::server_process;
 use crate::support::steps::{self, Done, program, top};
@@ -11,8 +11,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::thread::sleep;
 use std::time::Duration;
-use testkit::Command;
-use testkit::free_address;
+use testkit::{Broker, Command, try_eventually};
 
 /// Quotas that the load of the CPU measurements stays far below.
 const GENEROUS: [(&str, f64); 3] =
@@ -118,15 +117,14 @@ fn separate_runs(plan: &Plan, rounds: usize) -> Done {
     let mut costs = [Vec::new(), Vec::new()];
     for round in 0..rounds {
         for has_quotas in [round % 2 == 1, round % 2 == 0] {
-            with_weir(&["--group.initial.rebalance.delay.ms", "0"], |address, pid, home| {
-                if has_quotas {
-                    alter_quotas(address, LOADGEN, &GENEROUS, true)?;
-                }
-                let result = loadgen_result(&load, address, pid, &home.join("result"))?;
-                let cost = number(&result, "/resources/broker/cpu_s_per_million_records")?;
-                costs[usize::from(has_quotas)].push(cost);
-                require_unthrottled(&result)
-            })?;
+            let broker = start_weir(&["--group.initial.rebalance.delay.ms=0"])?;
+            if has_quotas {
+                alter_quotas(&broker.address, LOADGEN, &GENEROUS, true)?;
+            }
+            let result = loadgen_result(&broker, &load)?;
+            let cost = number(&result, "/resources/broker/cpu_s_per_million_records")?;
+            costs[usize::from(has_quotas)].push(cost);
+            require_unthrottled(&result)?;
         }
         println!("  round {}: {:.3}, {:.3}", round + 1, costs[0][round], costs[1][round]);
     }
@@ -147,57 +145,49 @@ fn cpu_ns(pid: u32) -> Result<f64, String> {
 }
 
 /// The number of records that the broker has accepted.
-fn records_in(metrics: &str) -> Result<f64, String> {
-    let mut page = String::new();
-    let read = TcpStream::connect(metrics).and_then(|mut stream| {
-        stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n")?;
-        stream.read_to_string(&mut page)
-    });
-    read.map_err(|error| format!("{metrics}/metrics: {error}"))?;
-    let series = page.lines().filter(|line| line.starts_with("weir_topic_records_in_total{"));
-    Ok(series.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
+fn records_in(broker: &Broker) -> Result<f64, String> {
+    Ok(series(broker, "weir_topic_records_in_total{")?.iter().sum())
 }
 
 /// Measures the broker's CPU time per record in ns over one interval of length `PHASE`. The metrics
 /// are scraped before and after the interval in which CPU time is counted.
-fn phase_cost(pid: u32, metrics: &str) -> Result<f64, String> {
+fn phase_cost(broker: &Broker) -> Result<f64, String> {
     sleep(SETTLING);
-    let (records_before, cpu_before) = (records_in(metrics)?, cpu_ns(pid)?);
+    let (records_before, cpu_before) = (records_in(broker)?, cpu_ns(broker.pid())?);
     sleep(PHASE);
-    let cpu = cpu_ns(pid)? - cpu_before;
+    let cpu = cpu_ns(broker.pid())? - cpu_before;
     // A phase in which the machine stalled becomes an outlier, which the median ignores.
-    Ok(cpu / (records_in(metrics)? - records_before).max(1.0))
+    Ok(cpu / (records_in(broker)? - records_before).max(1.0))
 }
 
 /// Measures the CPU cost of quotas by switching them on and off under one steady load, so that a
 /// drift in the machine's speed affects both cases alike.
 fn alternating_phases(plan: &Plan) -> Done {
-    let (metrics, mut ratios) = (free_address(), Vec::new());
-    let settings = ["--weir.metrics.listen", &metrics, "--group.initial.rebalance.delay.ms", "0"];
-    with_weir(&settings, |address, pid, home| {
-        let mut command = Command::new(program("loadgen"));
-        command.args(plan.load().split(' ')).args(["--duration", "1h", "--quiet"]);
-        command.args(["--bootstrap-server", address, "--output"]).arg(home.join("result"));
-        let mut load = server_process::spawn(&mut command, home)?;
-        let mut require_load = || match load.0.try_wait() {
-            Ok(None) => Ok(()),
-            _ => Err(format!("loadgen ended early: {}", steps::read(&home.join("log"))?)),
-        };
-        // The warm-up lasts until the broker has accepted two seconds' worth of records.
-        while records_in(&metrics)? < f64::from(2 * plan.records_per_s) {
-            require_load()?;
-            sleep(PHASE);
-        }
-        for cycle in 0..plan.cycles {
-            let (outer, mut costs) = (cycle % 2 == 0, [0.0; 2]);
-            for has_quotas in [outer, !outer, !outer, outer] {
-                alter_quotas(address, LOADGEN, &GENEROUS, has_quotas)?;
-                costs[usize::from(has_quotas)] += phase_cost(pid, &metrics)?;
-            }
-            ratios.push(costs[1] / costs[0]);
-        }
-        require_load()
+    let broker =
+        start_weir(&["--weir.metrics.listen=127.0.0.1:0", "--group.initial.rebalance.delay.ms=0"])?;
+    let (home, mut ratios) = (broker.home().join("loadgen"), Vec::new());
+    let mut command = Command::new(program("loadgen"));
+    command.args(plan.load().split(' ')).args(["--duration", "1h", "--quiet"]);
+    command.args(["--bootstrap-server", &broker.address, "--output"]).arg(home.join("result"));
+    let mut load = server_process::spawn(&mut command, &home)?;
+    let mut require_load = || match load.try_wait() {
+        Ok(None) => Ok(()),
+        _ => Err(format!("loadgen ended early: {}", steps::read(&home.join("log"))?)),
+    };
+    try_eventually("the broker has accepted two seconds' worth of records", || {
+        let is_warm = |records| records >= f64::from(2 * plan.records_per_s);
+        require_load().is_err() || records_in(&broker).is_ok_and(is_warm)
     })?;
+    require_load()?;
+    for cycle in 0..plan.cycles {
+        let (outer, mut costs) = (cycle % 2 == 0, [0.0; 2]);
+        for has_quotas in [outer, !outer, !outer, outer] {
+            alter_quotas(&broker.address, LOADGEN, &GENEROUS, has_quotas)?;
+            costs[usize::from(has_quotas)] += phase_cost(&broker)?;
+        }
+        ratios.push(costs[1] / costs[0]);
+    }
+    require_load()?;
     let [low, high] = median_interval(&ratios);
     println!(
         "broker CPU per record with quotas over without, in {} cycles on one broker: median {:.3}, \
@@ -242,10 +232,8 @@ fn tenants(plan: &Plan, rounds: usize) -> Done {
     for round in 0..rounds {
         for at in (0..NEIGHBOURS.len()).map(|step| (step + round) % NEIGHBOURS.len()) {
             let (neighbour, name) = NEIGHBOURS[at];
-            with_weir(&["--group.initial.rebalance.delay.ms", "0"], |address, _, home| {
-                found[at].push(mix(plan, neighbour, address, &home.join("result"))?);
-                Ok(())
-            })?;
+            let broker = start_weir(&["--group.initial.rebalance.delay.ms=0"])?;
+            found[at].push(mix(plan, neighbour, &broker.address, &broker.home().join("result"))?);
             let [produce, end_to_end, mb_per_s] = found[at][round];
             println!("  round {}, {name}: {produce:.3}, {end_to_end:.3}; {mb_per_s:.1}", round + 1);
         }

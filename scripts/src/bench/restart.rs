@@ -1,11 +1,12 @@
 //! Measures the time from a restart after kill -9 to the first response, with 5 GB written without
 //! fsync.
 
-use crate::bench::measure::{WEIR_ARGS, loadgen_result, with_server};
+use crate::bench::measure::{admin, loadgen_result, start_weir};
 use crate::bench::spread::Spread;
-use crate::support::server_process::empty_home;
-use crate::support::steps::{Done, program, works};
+use crate::support::steps::{Done, program};
+use std::process::Stdio;
 use std::time::Instant;
+use testkit::{Command, Process};
 
 /// The number of 1 KiB records that the broker holds when it is killed.
 pub(crate) const RECORDS: u64 = 5_000_000;
@@ -22,20 +23,16 @@ pub(crate) fn run(rounds: usize) -> Done {
 /// Returns the time of each round in seconds.
 pub(crate) fn times_s(rounds: usize, records: u64) -> Result<Vec<f64>, String> {
     let load = format!("{LOAD} --num-records {records}");
-    let (weir, mut times_s) = (program("weir"), Vec::new());
-    for _ in 0..rounds.max(1) {
-        let data = format!("--data-dir={}", empty_home()?.display());
-        let args = [&WEIR_ARGS[..], &[&data]].concat();
-        with_server(&weir, "restart", &args, |address, pid, home| {
-            loadgen_result(&load, address, pid, &home.join("result")).map(drop)
-        })?;
-        let began = Instant::now();
-        with_server(&weir, "restart", &args, |address, _, _| {
-            let responses =
-                works(&weir.to_string_lossy(), &["topic", "describe", "bench", "-b", address]);
-            times_s.push(began.elapsed().as_secs_f64());
-            responses.then_some(()).ok_or_else(|| "the topic is not served".to_owned())
-        })?;
-    }
-    empty_home().map(|_| times_s)
+    let round = |_| {
+        let mut broker = start_weir(&[])?;
+        loadgen_result(&broker, &load)?;
+        broker.kill();
+        // `Broker::restart` polls, which would add its interval to the time.
+        let (mut serve, began) = (Command::new(program("weir")), Instant::now());
+        serve.args(["serve", "--listen=127.0.0.1:0", "--data-dir"]).arg(broker.data());
+        let (_restarted, address) = Process::listening(serve.stderr(Stdio::null()))?;
+        admin(&address, "topic describe bench")?;
+        Ok(began.elapsed().as_secs_f64())
+    };
+    (0..rounds.max(1)).map(round).collect()
 }

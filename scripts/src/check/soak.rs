@@ -1,8 +1,9 @@
 //! Runs producers, groups, compaction, topic changes and valid and invalid connections for a long
 //! time. The broker's memory and open files must not grow.
 
-use crate::bench::measure::{median, proc_field, with_program};
+use crate::bench::measure::{median, proc_field};
 use crate::support::steps::{self, Done, top};
+use crate::support::weir;
 use std::fmt::Write as _;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -40,46 +41,45 @@ struct Sample {
 pub(crate) fn run(minutes: u64) -> Result<String, String> {
     steps::run("cargo", &["build", "--release", "--quiet", "-p", "weir", "-p", "loadgen"])?;
     let length = Duration::from_secs(60 * minutes);
-    let (mut samples, mut visits, mut topics) = (Vec::new(), 0, 0);
+    let mut samples = Vec::new();
     let weir = top().join("target/release/weir");
-    with_program(&weir, "soak", &BROKER, |address, pid, home| {
-        let begin = |load: &str, name: &str| load_of(load, address, length, &home.join(name));
-        let mut loads = [begin(STREAM, "stream")?, begin(COMPACTED, "compacted")?];
-        let (done, count) = (AtomicBool::new(false), AtomicU64::new(0));
-        let deleted = AtomicU64::new(0);
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                while !done.load(Ordering::Relaxed) {
-                    visit(address, count.fetch_add(1, Ordering::Relaxed));
-                    std::thread::sleep(Duration::from_millis(50));
-                }
-            });
-            scope.spawn(|| {
-                while !done.load(Ordering::Relaxed) {
-                    let number = deleted.load(Ordering::Relaxed);
-                    if churn(&weir, address, number, home).is_ok() {
-                        deleted.fetch_add(1, Ordering::Relaxed);
-                    }
-                }
-            });
-            let sampled = sample_for(length, pid, &mut samples);
-            done.store(true, Ordering::Relaxed);
-            sampled
-        })?;
-        (visits, topics) = (count.into_inner(), deleted.into_inner());
-        if topics == 0 {
-            return Err("no topic could be deleted".to_owned());
-        }
-        for load in &mut loads {
-            // loadgen exits after it has consumed its records, and its exit status reports the
-            // verification result.
-            let ended = load.wait().map_err(|error| error.to_string())?;
-            if !ended.success() {
-                return Err(format!("loadgen: {ended}"));
+    let broker = weir::start_fresh(&weir, "soak", &BROKER)?;
+    let (address, home) = (broker.address.as_str(), broker.home());
+    let begin = |load: &str, name: &str| load_of(load, address, length, &home.join(name));
+    let mut loads = [begin(STREAM, "stream")?, begin(COMPACTED, "compacted")?];
+    let (done, count) = (AtomicBool::new(false), AtomicU64::new(0));
+    let deleted = AtomicU64::new(0);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !done.load(Ordering::Relaxed) {
+                visit(address, count.fetch_add(1, Ordering::Relaxed));
+                std::thread::sleep(Duration::from_millis(50));
             }
-        }
-        Ok(())
+        });
+        scope.spawn(|| {
+            while !done.load(Ordering::Relaxed) {
+                let number = deleted.load(Ordering::Relaxed);
+                if churn(&weir, address, number, home).is_ok() {
+                    deleted.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+        });
+        let sampled = sample_for(length, broker.pid(), &mut samples);
+        done.store(true, Ordering::Relaxed);
+        sampled
     })?;
+    let (visits, topics) = (count.into_inner(), deleted.into_inner());
+    if topics == 0 {
+        return Err("no topic could be deleted".to_owned());
+    }
+    for load in &mut loads {
+        // loadgen exits after it has consumed its records, and its exit status reports the
+        // verification result.
+        let ended = load.wait().map_err(|error| error.to_string())?;
+        if !ended.success() {
+            return Err(format!("loadgen: {ended}"));
+        }
+    }
     let message = format_report(&samples, minutes, visits, topics);
     print!("{message}");
     match growths(&samples).iter().all(|growth| growth.is_flat) {

@@ -3,12 +3,13 @@
 //! reported as skipped.
 
 use crate::support::steps::{self, Done, top, works};
+use crate::support::weir;
 use crate::tools::node;
 use crate::tools::python::{self, Python};
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
-use testkit::Command;
+use testkit::{Broker, Command};
 
 struct Client {
     name: &'static str,
@@ -93,7 +94,11 @@ fn installed(skipped: &mut Vec<String>) -> Vec<Client> {
 /// Produces and consumes, then checks after a clean restart and after kill -9 that every record is
 /// present exactly once.
 fn rounds(data: &Path, clients: &[Client], has_kcat: bool) -> Done {
-    let broker = Broker::start(data)?;
+    let no_delay =
+        ["--group.initial.rebalance.delay.ms=0", "--group.consumer.heartbeat.interval.ms=500"];
+    let start =
+        || Broker::new(top().join("target/debug/weir")).log_dirs(data).args(no_delay).try_start();
+    let broker = start()?;
     for client in clients {
         client.run("produce", &broker.address)?;
         client.run("consume", &broker.address)?;
@@ -108,8 +113,8 @@ fn rounds(data: &Path, clients: &[Client], has_kcat: bool) -> Done {
         kcat_reads_kafkajs(&broker.address)?;
     }
     println!("    restart");
-    broker.stop()?;
-    let broker = Broker::start(data)?;
+    weir::stop(broker)?;
+    let broker = start()?;
     for client in clients {
         client.run("consume", &broker.address)?;
     }
@@ -119,7 +124,7 @@ fn rounds(data: &Path, clients: &[Client], has_kcat: bool) -> Done {
     }
     println!("    kill -9");
     drop(broker);
-    let broker = Broker::start(data)?;
+    let broker = start()?;
     for client in clients {
         client.run("consume", &broker.address)?;
     }
@@ -130,7 +135,7 @@ fn rounds(data: &Path, clients: &[Client], has_kcat: bool) -> Done {
     if reads_kafkajs {
         kcat_reads_kafkajs(&broker.address)?;
     }
-    broker.stop()
+    weir::stop(broker)
 }
 
 impl Client {
@@ -237,63 +242,4 @@ fn kcat_reads(address: &str, topic: &str, partition: &str, format: &str, expecte
     let (got, wanted) =
         got.lines().chain([""]).zip(expected.lines()).find(|(g, w)| g != w).unwrap_or_default();
     Err(format!("kcat: {topic}: expected {wanted:?}, read {got:?} ({})", output.status))
-}
-
-/// A running `weir serve` process. Dropping it sends SIGKILL.
-pub(crate) struct Broker {
-    child: Child,
-    pub(crate) address: String,
-}
-
-impl Broker {
-    fn start(data: &Path) -> Result<Self, String> {
-        let no_delay =
-            ["--group.initial.rebalance.delay.ms=0", "--group.consumer.heartbeat.interval.ms=500"];
-        let args = [&["--listen", "127.0.0.1:0"], &no_delay[..]].concat();
-        Self::start_as(&top().join("target/debug/weir"), data, &args)
-    }
-
-    /// Starts the release build with these flags, on a free port unless they set a listener.
-    pub(crate) fn start_release(data: &Path, args: &[&str]) -> Result<Self, String> {
-        let says_where = args.iter().any(|arg| arg.starts_with("--listen"));
-        let listen: &[&str] = if says_where { &[] } else { &["--listen", "127.0.0.1:0"] };
-        Self::start_as(&steps::program("weir"), data, &[listen, args].concat())
-    }
-
-    fn start_as(weir: &Path, data: &Path, args: &[&str]) -> Result<Self, String> {
-        let mut child = Command::new(weir)
-            .arg("serve")
-            .args(args)
-            .arg("--data-dir")
-            .arg(data)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .map_err(|error| format!("weir: {error}"))?;
-        let mut line = String::new();
-        let stdout = child.stdout.take().expect("piped");
-        BufReader::new(stdout).read_line(&mut line).map_err(|error| format!("weir: {error}"))?;
-        let address = line.trim().strip_prefix("listening on ").map(str::to_owned);
-        let Some(address) = address else {
-            let _ = child.kill();
-            return Err("weir did not start; run it by hand to see why".to_owned());
-        };
-        Ok(Self { child, address })
-    }
-
-    pub(crate) fn stop(mut self) -> Done {
-        let pid = self.child.id().to_string();
-        if !works("kill", &["-INT", &pid]) {
-            return Err("weir is gone before it was stopped".to_owned());
-        }
-        let status = self.child.wait().map_err(|error| format!("weir: {error}"))?;
-        if status.success() { Ok(()) } else { Err(format!("weir stopped with {status}")) }
-    }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }

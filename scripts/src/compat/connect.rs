@@ -2,9 +2,10 @@
 //! exactly once, while a worker or the broker is killed. The committed records must equal the
 //! source.
 
-use crate::compat::java_suites::{Jvm, RestartableBroker, each, empty};
+use crate::compat::java_suites::{Jvm, each, empty};
 use crate::support::kafka;
 use crate::support::steps::{self, Done, top, works};
+use crate::support::weir;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -13,9 +14,8 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
-use testkit::Command;
-use testkit::free_address;
+use std::time::Duration;
+use testkit::{Command, free_address, try_eventually};
 
 /// A Debezium version that supports Java 17 and Connect 4.
 const DEBEZIUM: &str = "3.6.1.Final";
@@ -30,8 +30,6 @@ const ROWS_PER_ROUND: usize = 40;
 const ROWS_BEFORE: usize = 500;
 /// The topic to which Debezium writes the table's changes.
 const CHANGES: &str = "shop.public.orders";
-/// A connector that has not caught up within this time is considered stuck.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// A PostgreSQL server with an empty database and logical decoding. It is stopped and deleted on
 /// drop.
@@ -177,17 +175,13 @@ fn rest_call(address: &str, method: &str, path: &str, body: &Value) -> Option<(u
 
 /// Retries a REST request until it returns a 2xx status.
 fn retry_rest_call(address: &str, method: &str, path: &str, body: &Value) -> Result<Value, String> {
-    let until = Instant::now() + CATCH_UP_TIMEOUT;
-    let mut last = None;
-    while Instant::now() < until {
+    try_eventually(&format!("Connect accepts {method} {path}"), || {
         match rest_call(address, method, path, body) {
-            Some((200..=299, response)) => return Ok(response),
+            Some((200..=299, response)) => Ok(response),
             // The worker is still starting, or the group is rebalancing.
-            other => last = other,
+            other => Err(other),
         }
-        sleep(Duration::from_millis(500));
-    }
-    Err(format!("Connect: {method} {path}: {last:?}"))
+    })
 }
 
 /// A Connect cluster, and the source data that it must replicate.
@@ -298,13 +292,11 @@ impl<'a> Run<'a> {
     /// Rereads a topic until it has at least `expected` records or the timeout expires, and returns
     /// the records.
     fn settled(&self, topic: &str, expected: usize) -> Result<Vec<String>, String> {
-        let until = Instant::now() + CATCH_UP_TIMEOUT;
-        loop {
-            let found = self.committed(topic, Duration::from_secs(6))?;
-            if found.len() >= expected || Instant::now() >= until {
-                return Ok(found);
-            }
-        }
+        let read = || self.committed(topic, Duration::from_secs(6));
+        let is_final =
+            |found: &Result<Vec<_>, _>| !matches!(found, Ok(all) if all.len() < expected);
+        try_eventually("the topic is complete", || Some(read()).filter(is_final))
+            .unwrap_or_else(|_| read())
     }
 
     /// Whether the topic has every line exactly once and in order.
@@ -330,21 +322,17 @@ impl<'a> Run<'a> {
     }
 
     /// Whether the sink has written every line. It guarantees only at-least-once delivery.
-    fn sink_is_right(&self) -> Result<bool, String> {
+    fn sink_is_right(&self) -> bool {
         let file = self.work.join("sunk.txt");
-        let until = Instant::now() + CATCH_UP_TIMEOUT;
-        loop {
+        let written = try_eventually("the sink has every line", || {
             let text = std::fs::read_to_string(&file).unwrap_or_default();
             let sunk: std::collections::BTreeSet<&str> = text.lines().collect();
-            if self.lines.iter().all(|line| sunk.contains(line.as_str())) {
-                return Ok(true);
-            }
-            if Instant::now() >= until {
-                println!("    {} of {} lines in the sink", sunk.len(), self.lines.len());
-                return Ok(false);
-            }
-            sleep(Duration::from_millis(500));
-        }
+            let is_complete = self.lines.iter().all(|line| sunk.contains(line.as_str()));
+            is_complete
+                .then_some(())
+                .ok_or_else(|| format!("{} of {}", sunk.len(), self.lines.len()))
+        });
+        written.inspect_err(|why| println!("    {why}")).is_ok()
     }
 }
 
@@ -360,8 +348,8 @@ pub(crate) fn run(home: &Path, data: &Path, only: &str) -> Result<BTreeMap<Strin
         postgres.execute(&format!(
             "insert into orders select id, 0 from generate_series(1, {ROWS_BEFORE}) id"
         ))?;
-        let mut broker =
-            RestartableBroker::start(data, &["--group.initial.rebalance.delay.ms", "0"])?;
+        empty(data)?;
+        let mut broker = weir::start_on(data, &["--group.initial.rebalance.delay.ms", "0"])?;
         let mut run = Run {
             work: &work,
             classes,
@@ -403,7 +391,7 @@ pub(crate) fn run(home: &Path, data: &Path, only: &str) -> Result<BTreeMap<Strin
             run.write(round, &postgres)?;
             sleep(ROUND);
             if name.contains("broker") && [6, 12, 18].contains(&round) {
-                broker.kill(1, Duration::from_secs(2))?;
+                weir::crash(&mut broker, 1, Duration::from_secs(2))?;
             }
             // First kill the worker that reads the file, and later the worker that reads the table.
             let of = if round == 6 { "lines" } else { "orders" };
@@ -415,9 +403,9 @@ pub(crate) fn run(home: &Path, data: &Path, only: &str) -> Result<BTreeMap<Strin
                 run.start_worker(worker, &address)?;
             }
         }
-        let right = run.lines_are_right()? & run.changes_are_right()? & run.sink_is_right()?;
+        let right = run.lines_are_right()? & run.changes_are_right()? & run.sink_is_right();
         run.workers.clear();
-        broker.stop()?;
+        weir::stop(broker)?;
         Ok(right)
     })
 }

@@ -3,11 +3,9 @@
 //! the accepted differences.
 
 use crate::support::kafka;
-use crate::support::server_process::{empty_home, spawn};
+use crate::support::server_process::{empty_home, require_listener, spawn};
 use crate::support::steps::{self, Done};
-use std::net::TcpStream;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 /// Kafka settings that make responses reproducible: nothing expires during a run, and no feature
 /// needs several brokers.
@@ -82,13 +80,7 @@ fn on_three_nodes(libs: &Path) -> Done {
             &dir,
         )?);
     }
-    let began = Instant::now();
-    while brokers.iter().any(|broker| TcpStream::connect(broker).is_err()) {
-        if began.elapsed() > Duration::from_secs(180) {
-            return Err(format!("Apache Kafka does not start; see {}", home.display()));
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    brokers.iter().try_for_each(|broker| require_listener(broker, &home))?;
     let cluster = format!("WEIR_KAFKA_CLUSTER={},{}", brokers.join(","), controllers[0]);
     run_test("differential::cluster::", &[cluster])
 }

@@ -1,9 +1,9 @@
 //! Runs the test suite of franz-go's `kgo` client, which covers groups, transactions and
 //! rebalances.
 
-use crate::compat::clients::Broker;
 use crate::compat::secured_cluster::{PASSWORD, SecuredCluster, USER};
 use crate::support::steps;
+use crate::support::weir;
 use crate::tools::install;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -53,7 +53,7 @@ pub(crate) fn run(
     };
     // The suite creates topics with replication factor 3 by default.
     let args = ["--weir.clamp.replication.factor=true", "--group.initial.rebalance.delay.ms=0"];
-    let broker = Broker::start_release(data, &args)?;
+    let broker = weir::start_on(data, &args)?;
     let pattern = if only.is_empty() { "." } else { only };
     let test = ["test", "-count=1", "-timeout=900s", "-json", "-run", pattern, package];
     let (mut message, mut errors) = go(&test, &[("KGO_SEEDS", &broker.address)])?;
@@ -73,7 +73,7 @@ pub(crate) fn run(
         cluster.stop()?;
     }
     let _ = std::fs::write(home.join("test.log"), message.clone() + &errors);
-    broker.stop()?;
+    weir::stop(broker)?;
     let mut results = BTreeMap::new();
     for line in message.lines() {
         let Ok(event) = serde_json::from_str::<serde_json::Value>(line) else { continue };

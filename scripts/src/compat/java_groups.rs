@@ -1,10 +1,10 @@
 //! `compat java-groups`: runs Apache Kafka's consumers and tools with consumer protocol groups and
 //! share groups.
 
-use crate::bench::measure::with_program;
 use crate::compat::java_suites::Jvm;
 use crate::support::kafka;
 use crate::support::steps::{self, Done, top};
+use crate::support::weir;
 
 const SHARE_GROUPS: &str = "consumer.group.ShareGroupCommand";
 /// The class, the arguments and the expected output of each case, in execution order. Consecutive
@@ -52,23 +52,22 @@ const CASES: [(&str, &str, &str); 13] = [
 pub(crate) fn run() -> Done {
     let classes = format!("{}/*", kafka::libs_of(kafka::NEWEST)?.display());
     steps::build_programs(&["weir"])?;
-    with_program(&top().join("target/debug/weir"), "compat/java-groups", &[], |address, _, home| {
-        let file = home.join("consumer.properties");
-        std::fs::write(&file, "group.protocol=consumer\n").map_err(|error| error.to_string())?;
-        let file = file.to_string_lossy();
-        for (class, words, wanted) in CASES {
-            let arguments = words.split(' ').map(|word| if word == "$FILE" { &file } else { word });
-            let arguments: Vec<&str> = arguments.chain(["--bootstrap-server", address]).collect();
-            let main = format!("org.apache.kafka.tools.{class}");
-            let mut tool = Jvm::start(home, class, &classes, &main, &arguments)?;
-            let (ended_well, message) = (tool.wait_for_success(), tool.output());
-            if !ended_well
-                || !message.split_whitespace().collect::<Vec<_>>().join(" ").contains(wanted)
-            {
-                return Err(format!("{class} {words} does not say {wanted:?}:\n{message}"));
-            }
-            println!("    pass {class} {words}");
+    let broker = weir::start_fresh(&top().join("target/debug/weir"), "compat/java-groups", &[])?;
+    let (address, home) = (broker.address.as_str(), broker.home());
+    let file = home.join("consumer.properties");
+    std::fs::write(&file, "group.protocol=consumer\n").map_err(|error| error.to_string())?;
+    let file = file.to_string_lossy();
+    for (class, words, wanted) in CASES {
+        let arguments = words.split(' ').map(|word| if word == "$FILE" { &file } else { word });
+        let arguments: Vec<&str> = arguments.chain(["--bootstrap-server", address]).collect();
+        let main = format!("org.apache.kafka.tools.{class}");
+        let mut tool = Jvm::start(home, class, &classes, &main, &arguments)?;
+        let (ended_well, message) = (tool.wait_for_success(), tool.output());
+        if !ended_well || !message.split_whitespace().collect::<Vec<_>>().join(" ").contains(wanted)
+        {
+            return Err(format!("{class} {words} does not say {wanted:?}:\n{message}"));
         }
-        Ok(())
-    })
+        println!("    pass {class} {words}");
+    }
+    Ok(())
 }

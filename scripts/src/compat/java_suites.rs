@@ -1,16 +1,16 @@
 //! Runs the Streams smoke test and the log compaction tester from Apache Kafka's test jars, also
 //! while clients and the broker are killed.
 
-use crate::compat::clients::Broker;
 use crate::support::kafka;
 use crate::support::steps::{self, Done, top, works};
+use crate::support::weir;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
-use testkit::Command;
+use testkit::{Command, Process};
 
 /// The Kafka jars that are needed besides the broker's, as artifact and classifier.
 const JARS: [(&str, &str); 5] = [
@@ -45,12 +45,12 @@ const TOPICS: [&str; 15] = [
     "fk",
     "repartition",
 ];
-/// A Java program that runs longer than this is considered stuck.
-const JVM_TIMEOUT: Duration = Duration::from_secs(420);
+/// A Java program is considered stuck after this many times `testkit::HANG_TIMEOUT`.
+const JVM_TIMEOUTS: usize = 3;
 
 /// A Java process that is killed on drop.
 pub(crate) struct Jvm {
-    child: Child,
+    process: Process,
     log: PathBuf,
 }
 
@@ -67,18 +67,16 @@ impl Jvm {
         let log = work.join(format!("{name}.log"));
         let failed = |error: std::io::Error| format!("{}: {error}", log.display());
         let out = File::create(&log).map_err(failed)?;
-        let child = Command::new("java")
-            .args(["-Xmx300m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"])
+        let mut java = Command::new("java");
+        java.args(["-Xmx300m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"])
             .arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn")
             .arg(format!("-Djava.io.tmpdir={}", work.display()))
             .args(["-cp", classes, main])
             .args(args)
             .stdin(Stdio::null())
             .stderr(out.try_clone().map_err(failed)?)
-            .stdout(out)
-            .spawn()
-            .map_err(|error| format!("java: {error}"))?;
-        Ok(Self { child, log })
+            .stdout(out);
+        Ok(Self { process: Process::spawn(&mut java)?, log })
     }
 
     pub(crate) fn output(&self) -> String {
@@ -87,28 +85,15 @@ impl Jvm {
 
     /// Waits for the process and returns whether it exited successfully within the timeout.
     pub(crate) fn wait_for_success(&mut self) -> bool {
-        let until = Instant::now() + JVM_TIMEOUT;
-        while Instant::now() < until {
-            if let Ok(Some(status)) = self.child.try_wait() {
-                return status.success();
-            }
-            sleep(Duration::from_millis(200));
-        }
-        false
+        let status = (0..JVM_TIMEOUTS).find_map(|_| self.process.exit_status().ok());
+        status.is_some_and(|status| status.success())
     }
 
     /// Sends SIGTERM, waits for the process to exit, and returns its output.
     fn stop(mut self) -> String {
-        let _ = works("kill", &["-TERM", &self.child.id().to_string()]);
+        let _ = self.process.signal("TERM");
         self.wait_for_success();
         self.output()
-    }
-}
-
-impl Drop for Jvm {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -127,39 +112,6 @@ pub(crate) fn classes(version: &str) -> Result<String, String> {
     let others = OTHERS.map(|(group, artifact, version)| (group, artifact, version, ""));
     let tests = kafka::fetch(&home, &[&own[..], &others[..]].concat())?;
     Ok(format!("{}/*:{}/*", libs.display(), tests.display()))
-}
-
-/// A broker that can be killed and restarted with the same address and directory.
-pub(crate) struct RestartableBroker<'a> {
-    broker: Option<Broker>,
-    data: &'a Path,
-    args: &'a [&'a str],
-    pub(crate) address: String,
-}
-
-impl<'a> RestartableBroker<'a> {
-    pub(crate) fn start(data: &'a Path, args: &'a [&'a str]) -> Result<Self, String> {
-        let _ = std::fs::remove_dir_all(data);
-        let broker = Broker::start_release(data, args)?;
-        let address = broker.address.clone();
-        Ok(Self { broker: Some(broker), data, args, address })
-    }
-
-    /// Kills the broker with SIGKILL and restarts it, `times` times.
-    pub(crate) fn kill(&mut self, times: u32, between: Duration) -> Done {
-        for _ in 0..times {
-            self.broker = None;
-            sleep(Duration::from_secs(1));
-            let args = [&["--listen", &self.address], self.args].concat();
-            self.broker = Some(Broker::start_release(self.data, &args)?);
-            sleep(between);
-        }
-        Ok(())
-    }
-
-    pub(crate) fn stop(mut self) -> Done {
-        self.broker.take().map_or(Ok(()), Broker::stop)
-    }
 }
 
 pub(crate) fn empty(dir: &Path) -> Done {
@@ -234,7 +186,8 @@ pub(crate) fn streams_smoke(
         let protocol = if name.contains("streams group") { "streams" } else { "classic" };
         let work = home.join(name.replace([' ', ','], "-"));
         empty(&work)?;
-        let mut broker = RestartableBroker::start(data, &SMOKE_BROKER)?;
+        empty(data)?;
+        let mut broker = weir::start_on(data, &SMOKE_BROKER)?;
         let weir = steps::program("weir").display().to_string();
         for topic in TOPICS {
             let create =
@@ -258,12 +211,12 @@ pub(crate) fn streams_smoke(
             sleep(Duration::from_secs(10));
             second = start("third", "process")?;
         } else {
-            broker.kill(5, Duration::from_secs(14))?;
+            weir::crash(&mut broker, 5, Duration::from_secs(14))?;
         }
         let ended_well = driver.wait_for_success();
         let message = driver.output();
         let clients = first.stop() + &second.stop();
-        broker.stop()?;
+        weir::stop(broker)?;
         let has = |line: &str| message.lines().any(|message| message == line);
         // The driver exits successfully even if its results are wrong, so check its output too.
         Ok(ended_well
@@ -285,7 +238,8 @@ pub(crate) fn log_compaction(
         let work = home.join(name.replace([' ', ','], "-"));
         empty(&work)?;
         let args = ["--log.cleaner.backoff.ms", "200", "--log.segment.bytes", "200000"];
-        let mut broker = RestartableBroker::start(data, &args)?;
+        empty(data)?;
+        let mut broker = weir::start_on(data, &args)?;
         let (codec, messages, topics) = match name {
             "uncompressed" => ("none", "100000", "1"),
             "zstd, three topics" => ("zstd", "100000", "3"),
@@ -306,11 +260,11 @@ pub(crate) fn log_compaction(
         )?;
         if name.contains("killed") {
             sleep(Duration::from_secs(4));
-            broker.kill(4, Duration::from_secs(4))?;
+            weir::crash(&mut broker, 4, Duration::from_secs(4))?;
         }
         let ended_well = tester.wait_for_success();
         let message = tester.output();
-        broker.stop()?;
+        weir::stop(broker)?;
         // The tester would also pass on a broker that compacts nothing, so check the size
         // reduction.
         let reduction = message.split_once("% reduction)").and_then(|(before, _)| {

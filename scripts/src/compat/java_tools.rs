@@ -1,18 +1,17 @@
 //! Runs Kafka's command-line tools against Apache Kafka and Weir, and compares their output and
 //! exit codes.
 
-use crate::compat::clients::Broker;
 use crate::support::kafka;
 use crate::support::steps::top;
+use crate::support::weir;
 use regex_lite::Regex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::thread::sleep;
 use std::time::Duration;
-use testkit::Command;
-use testkit::free_address;
+use testkit::{Broker, Command, Process, free_address};
 
 const CASES: &str = "engine/testing/system/compat/java_tools.tsv";
 /// A command that runs longer than this is considered stuck.
@@ -140,22 +139,19 @@ fn run_cases(
         .map(|(pattern, stands)| (Regex::new(pattern).expect("tried"), stands))
         .into();
     let failed = |error: std::io::Error| format!("java: {error}");
-    let mut beside: Option<Child> = None;
+    let mut beside: Option<Process> = None;
     let mut found = BTreeMap::new();
     for case in cases.iter().filter(|case| only.split('|').any(|part| case.name.contains(part))) {
         let args = command(libs, address, files, &case.args);
         if case.name == START_BACKGROUND {
             let mut java = Command::new("java");
             java.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-            beside = Some(java.spawn().map_err(failed)?);
+            beside = Some(Process::spawn(&mut java)?);
             sleep(Duration::from_secs(8));
             continue;
         }
-        if case.name == STOP_BACKGROUND
-            && let Some(mut child) = beside.take()
-        {
-            let _ = child.kill();
-            let _ = child.wait();
+        if case.name == STOP_BACKGROUND && beside.is_some() {
+            beside = None;
             sleep(Duration::from_secs(12));
         }
         let mut child = Command::new("timeout")
@@ -175,10 +171,6 @@ fn run_cases(
         lines.insert(format!("exit code {}", output.status.code().unwrap_or(-1)));
         found.insert(case.name.clone(), lines);
     }
-    if let Some(mut child) = beside {
-        let _ = child.kill();
-        let _ = child.wait();
-    }
     Ok(found)
 }
 
@@ -186,10 +178,7 @@ fn start_kraft_node(data: &Path) -> Result<Broker, String> {
     let (client, controller) = (free_address(), free_address());
     let listeners = format!("--listeners=PLAINTEXT://{client},CONTROLLER://{controller}");
     let voters = format!("--controller.quorum.voters=1@{controller}");
-    Broker::start_release(
-        data,
-        &["--process.roles=broker,controller", "--node.id=1", &listeners, &voters],
-    )
+    weir::start_on(data, &["--process.roles=broker,controller", "--node.id=1", &listeners, &voters])
 }
 
 /// Returns, for each case, whether Weir's output equals Kafka's. It prints the differences that are
@@ -217,14 +206,14 @@ pub(crate) fn run(
         wanted = run_cases(&cases, &libs, address, &files, only)?;
         Ok(())
     })?;
-    let broker = Broker::start_release(data, &["--group.initial.rebalance.delay.ms", "0"])?;
+    let broker = weir::start_on(data, &["--group.initial.rebalance.delay.ms", "0"])?;
     let mut found = run_cases(&cases, &libs, &broker.address, &files, only)?;
-    broker.stop()?;
+    weir::stop(broker)?;
     let node = start_kraft_node(&data.join("kraft"))?;
     cases.retain(|case| case.name == KRAFT_SETUP || ON_KRAFT.contains(&case.name.as_str()));
     let on_kraft = run_cases(&cases, &libs, &node.address, &files, only)?;
     found.extend(on_kraft.into_iter().filter(|(name, _)| name != KRAFT_SETUP));
-    node.stop()?;
+    weir::stop(node)?;
     let mut results = BTreeMap::new();
     for (name, wanted) in &wanted {
         let found = found.get(name).cloned().unwrap_or_default();

@@ -2,12 +2,10 @@
 //! engine/testing/system/compat/quotas.py compare the rates that real clients reach under quotas.
 
 use crate::support::kafka;
-use crate::support::server_process::with_started;
 use crate::support::steps::{self, Done, top};
 use crate::tools::python;
 use std::path::Path;
-use testkit::Command;
-use testkit::free_address;
+use testkit::{Broker, free_address};
 
 const SCRIPT: &str = "engine/testing/system/compat/quotas.py";
 /// The users that the script authenticates as, and their password.
@@ -54,12 +52,10 @@ pub(crate) fn run(programs: Option<&Path>) -> Done {
             home.join("data").display()
         );
         steps::write(&file, &(settings(&weir_plaintext, &weir_sasl, "") + &own))?;
-        let mut server = Command::new(&weir);
-        server.arg("serve").arg(&file);
-        with_started("Weir", &weir_plaintext, &home, &mut server, |_, _, _| {
-            let libs = libs.display().to_string();
-            let addresses = [kafka_plaintext, &kafka_sasl, &weir_plaintext, &weir_sasl];
-            steps::run(&python, &[&["-B", SCRIPT, &libs], &addresses[..]].concat())
-        })
+        let config = format!("--config={}", file.display());
+        let _broker = Broker::in_directory(&weir, &home).args([config]).try_start()?;
+        let libs = libs.display().to_string();
+        let addresses = [kafka_plaintext, &kafka_sasl, &weir_plaintext, &weir_sasl];
+        steps::run(&python, &[&["-B", SCRIPT, &libs], &addresses[..]].concat())
     })
 }

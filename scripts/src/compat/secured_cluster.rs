@@ -1,20 +1,16 @@
 //! A three-node KRaft cluster with TLS, SASL, ACLs and racks, for third-party tests that need them.
 
 use crate::compat::security;
-use crate::support::server_process::Server;
 use crate::support::steps::{self, Done};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
-use testkit::Command;
-use testkit::free_address;
+use testkit::{Broker, Cluster, free_address};
 
 /// The PLAIN and SCRAM user, whose credentials rskafka's tests dictate. It is not a super user.
 pub(crate) const USER: &str = "admin";
 pub(crate) const PASSWORD: &str = "admin-secret";
 
 const NODES: usize = 3;
-const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// Listener names and their protocols. `MTLS` requests a client certificate.
 const LISTENERS: [(&str, &str); 6] = [
     ("PLAINTEXT", "PLAINTEXT"),
@@ -54,7 +50,7 @@ pub(crate) struct SecuredCluster {
     /// Contains the CA certificate `ca.pem`, and the client's `alice.key` and `alice.crt`.
     pub(crate) directory: PathBuf,
     addresses: Vec<Addresses>,
-    nodes: Vec<Server>,
+    running: Cluster,
 }
 
 impl SecuredCluster {
@@ -66,15 +62,13 @@ impl SecuredCluster {
             .and_then(|()| std::fs::write(directory.join("password"), PASSWORD))
             .map_err(|error| format!("{}: {error}", directory.display()))?;
         security::certificates(&directory)?;
-        let allocate = |_| LISTENERS.iter().map(|(name, _)| Ok((*name, free_address()))).collect();
-        let addresses = (0..NODES).map(allocate).collect::<Result<_, String>>()?;
-        let mut cluster = Self { directory, addresses, nodes: Vec::new() };
-        for id in 0..NODES {
-            let node =
-                cluster.spawn(id).map_err(|error| format!("cannot start node {id}: {error}"))?;
-            cluster.nodes.push(node);
-        }
-        (0..NODES).try_for_each(|id| cluster.wait_until_listening(id))?;
+        let allocate = |_| LISTENERS.iter().map(|(name, _)| (*name, free_address())).collect();
+        let addresses: Vec<Addresses> = (0..NODES).map(allocate).collect();
+        let controllers = addresses.iter().map(|node| node["CONTROLLER"].clone()).collect();
+        let running = Cluster { nodes: Vec::new(), controllers };
+        let mut cluster = Self { directory, addresses, running };
+        cluster.running.nodes = (0..NODES).map(|id| cluster.node(id)).collect::<Result<_, _>>()?;
+        cluster.running.try_start()?;
         let password = cluster.directory.join("password").display().to_string();
         let set_user =
             ["user", "set", USER, "--password-file", &password, "-b", cluster.address("PLAINTEXT")];
@@ -89,23 +83,20 @@ impl SecuredCluster {
 
     /// Stops the cluster, and fails if a node has exited during the tests.
     pub(crate) fn stop(mut self) -> Done {
-        (0..NODES).try_for_each(|id| self.check_running(id))
+        self.running.nodes.iter_mut().try_for_each(|node| match node.is_running() {
+            true => Ok(()),
+            false => Err(format!("a node has exited; see {}/log", node.home().display())),
+        })
     }
 
-    fn log(&self, id: usize) -> PathBuf {
-        self.directory.join(format!("{id}.log"))
-    }
-
-    fn spawn(&self, id: usize) -> std::io::Result<Server> {
-        let file = self.directory.join(format!("{id}.properties"));
-        std::fs::write(&file, self.properties(id))?;
-        let log = std::fs::File::create(self.log(id))?;
+    fn node(&self, id: usize) -> Result<Broker, String> {
+        let home = self.directory.join(id.to_string());
+        let file = home.join("server.properties");
+        steps::write(&file, &self.properties(id))?;
         // Some librdkafka tests fail if a response arrives before the sending call has returned.
         // Under batch scheduling, a broker does not preempt the client that wakes it.
-        let mut command = Command::new("chrt");
-        command.args(["--batch", "0", &program()]);
-        command.args(["serve", "--config"]).arg(file).stdout(log.try_clone()?).stderr(log);
-        command.spawn().map(Server)
+        let node = Broker::in_directory(program(), &home).launcher(&["chrt", "--batch", "0"]);
+        Ok(node.args([format!("--config={}", file.display())]))
     }
 
     fn properties(&self, id: usize) -> String {
@@ -127,26 +118,6 @@ impl SecuredCluster {
              listener.name.internal.plain.sasl.jaas.config={module} {node};\n\
              listener.name.sasl_plaintext.plain.sasl.jaas.config={module} user_{USER}=\"{PASSWORD}\";\n"
         )
-    }
-
-    fn check_running(&mut self, id: usize) -> Done {
-        match self.nodes[id].0.try_wait() {
-            Ok(None) => Ok(()),
-            _ => Err(format!("node {id} has exited; see {}", self.log(id).display())),
-        }
-    }
-
-    fn wait_until_listening(&mut self, id: usize) -> Done {
-        let deadline = Instant::now() + START_TIMEOUT;
-        let is_ready = |log: String| log.lines().any(|line| line.starts_with("listening on "));
-        while !std::fs::read_to_string(self.log(id)).is_ok_and(is_ready) {
-            self.check_running(id)?;
-            if Instant::now() > deadline {
-                return Err(format!("node {id} did not start; see {}", self.log(id).display()));
-            }
-            std::thread::sleep(Duration::from_millis(100));
-        }
-        Ok(())
     }
 }
 

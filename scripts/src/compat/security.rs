@@ -4,10 +4,7 @@
 use crate::support::kafka;
 use crate::support::steps::{self, Done, top, works};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
-use std::time::Duration;
-use testkit::Command;
-use testkit::free_address;
+use testkit::{Broker, Command, free_address};
 
 /// The loadgen options of each workload, in addition to the rate.
 const PLAIN_LOAD: &str = "--enable-idempotence";
@@ -104,26 +101,14 @@ impl Listeners {
     }
 }
 
-/// A child process that is killed on drop.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 fn on_weir(home: &Path) -> Done {
     println!("    Weir with TLS, SASL and ACLs");
     let describe = |error: std::io::Error| error.to_string();
     let at = Listeners::free()?;
     let file = home.join("server.properties");
     std::fs::write(&file, at.put_in(home, &format!("{SERVER}{OF_WEIR}"))).map_err(describe)?;
-    let log = std::fs::File::create(home.join("weir.log")).map_err(describe)?;
-    let mut serve = Command::new(program("weir"));
-    serve.arg("serve").arg("--config").arg(&file).stdout(Stdio::null()).stderr(log);
-    let _running = Running(serve.spawn().map_err(describe)?);
+    let config = format!("--config={}", file.display());
+    let _broker = Broker::in_directory(program("weir"), home).args([config]).try_start()?;
     let set_alice = || {
         let name = home.join("set-alice");
         let plain = over_tls(home, &login("PLAIN", "plain.PlainLoginModule", ALICE));
@@ -133,13 +118,11 @@ fn on_weir(home: &Path) -> Done {
         set.args(["user", "set", "alice", "--bootstrap-server", &at.sasl, "--password-file"]);
         set.arg(home.join("word")).arg("--command-config").arg(&name).output()
     };
-    for _ in 0..50 {
-        if set_alice().map_err(describe)?.status.success() {
-            return clients(home, &at, false);
-        }
-        std::thread::sleep(Duration::from_millis(200));
+    let set = set_alice().map_err(describe)?;
+    if !set.status.success() {
+        return Err(format!("weir user set failed: {}", String::from_utf8_lossy(&set.stderr)));
     }
-    Err(format!("weir does not take a user: {}", home.join("weir.log").display()))
+    clients(home, &at, false)
 }
 
 const ALICE: &str = "username=\"alice\" password=\"a-secret\"";

@@ -2,7 +2,6 @@
 //! engine/testing/system/compat/suites.toml lists the tests that must pass, and why the others are
 //! left out.
 
-use crate::compat::clients::Broker;
 use crate::compat::connect;
 use crate::compat::franz_go;
 use crate::compat::java_groups;
@@ -16,6 +15,7 @@ use crate::compat::shadow;
 use crate::compat::suite_sources::{self, LIST, at};
 use crate::support::kafka;
 use crate::support::steps::{self, Done, top};
+use crate::support::weir;
 use crate::tools::python;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -275,9 +275,9 @@ fn librdkafka(
     let flags =
         "--num.partitions 4 --weir.clamp.replication.factor true --log.cleaner.backoff.ms 500";
     let flags: Vec<&str> = flags.split(' ').collect();
-    let broker = Broker::start_release(data, &flags)?;
+    let broker = weir::start_on(data, &flags)?;
     let strict = [&flags[..], &["--auto.create.topics.enable", "false"]].concat();
-    let strict = Broker::start_release(&data.join("strict"), &strict)?;
+    let strict = weir::start_on(&data.join("strict"), &strict)?;
     let mut results = BTreeMap::new();
     for name in expected.attempts(only) {
         if results.get(name) == Some(&true) {
@@ -314,8 +314,8 @@ fn librdkafka(
         cluster.map_or(Ok(()), SecuredCluster::stop)?;
         results.insert(name.clone(), passed);
     }
-    strict.stop()?;
-    broker.stop()?;
+    weir::stop(strict)?;
+    weir::stop(broker)?;
     Ok(results)
 }
 
@@ -372,14 +372,14 @@ fn kafka_python(
         &format!("--listen={listen}"),
         &format!("--advertised.listeners={listen}"),
     ];
-    let broker = Broker::start_release(data, &args)?;
+    let broker = weir::start_on(data, &args)?;
     let is_secured = |name: &&String| expected.listener_of(name).is_some();
     let (secured, standalone): (Vec<_>, Vec<_>) =
         expected.passing.iter().filter(|name| name.contains(only)).partition(is_secured);
     let mut command = pytest(&python, &source);
     command.env("KAFKA_URI", format!("kafka://{}", broker.address));
     let mut results = run_pytest(command, &standalone, &home.join("pytest.log"))?;
-    broker.stop()?;
+    weir::stop(broker)?;
     if !secured.is_empty() {
         results.extend(run_pytest_secured(pytest(&python, &source), &secured, home)?);
     }
@@ -463,7 +463,7 @@ fn crate_tests(
         // disabled.
         &format!("--auto.create.topics.enable={}", expected.package == "rdkafka"),
     ];
-    let broker = Broker::start_release(data, &args)?;
+    let broker = weir::start_on(data, &args)?;
     let mut results = BTreeMap::new();
     let mut command = Command::new("cargo");
     command
@@ -499,6 +499,6 @@ fn crate_tests(
         }
     }
     cluster.map_or(Ok(()), SecuredCluster::stop)?;
-    broker.stop()?;
+    weir::stop(broker)?;
     Ok(results)
 }

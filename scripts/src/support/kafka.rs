@@ -1,6 +1,6 @@
 //! Downloads Apache Kafka from Maven Central and runs its broker and tools.
 
-use crate::support::server_process::{PARTITIONS, empty_home, with_started};
+use crate::support::server_process::{PARTITIONS, empty_home, require_listener, spawn};
 use crate::support::steps::{self, Done, top};
 use crate::tools::install;
 use std::path::{Path, PathBuf};
@@ -126,8 +126,13 @@ pub(crate) fn with_broker_of(
     let properties = properties.replace("$LISTEN", &listen).replace("$CONTROLLER", &controller);
     let file = home.join("server.properties");
     std::fs::write(&file, properties).map_err(|error| error.to_string())?;
-    let mut server = formatted_broker(libs, &file, format)?;
-    with_started("Apache Kafka", &listen, &home, &mut server, body)
+    let server = spawn(&mut formatted_broker(libs, &file, format)?, &home)?;
+    require_listener(&listen, &home)?;
+    // After a failure, the directory with the log remains.
+    body(&listen, server.id(), &home)?;
+    drop(server);
+    let _ = std::fs::remove_dir_all(home);
+    Ok(())
 }
 
 /// Formats the log directory of a properties file with the flags in `format`. Returns the command

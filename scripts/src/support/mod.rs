@@ -6,3 +6,4 @@ pub(crate) mod seccomp;
 pub(crate) mod server_process;
 pub(crate) mod source_edits;
 pub(crate) mod steps;
+pub(crate) mod weir;

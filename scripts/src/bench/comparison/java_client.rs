@@ -2,19 +2,18 @@
 
 use crate::bench::deployment::Deployment;
 use crate::support::kafka;
-use crate::support::server_process::Server;
 use crate::support::steps::top;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write as _};
 use std::process::Stdio;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
-use testkit::Command;
+use testkit::{Command, Process};
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(crate) struct JavaClient {
-    process: Server,
+    process: Process,
     lines: Receiver<String>,
 }
 
@@ -35,25 +34,24 @@ impl JavaClient {
     pub(crate) fn start() -> Result<Self, String> {
         let classes = format!("{}/*", kafka::libs_of(kafka::NEWEST)?.display());
         let log = std::fs::File::create(top().join("target/deployments/java-driver.log"));
-        let mut process = Command::new("java")
-            .args(["-Xms768M", "-Xmx768M", "-XX:+UseSerialGC", "-cp", &classes])
+        let mut java = Command::new("java");
+        java.args(["-Xms768M", "-Xmx768M", "-XX:+UseSerialGC", "-cp", &classes])
             .arg(top().join("benches/java/Driver.java"))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(log.map_err(|error| format!("the Java driver's log: {error}"))?)
-            .spawn()
-            .map_err(|error| format!("java: {error}"))?;
+            .stderr(log.map_err(|error| format!("the Java driver's log: {error}"))?);
+        let mut process = Process::spawn(&mut java)?;
         let stdout = BufReader::new(process.stdout.take().expect("the output is piped"));
         let (sender, lines) = channel();
         std::thread::spawn(move || {
             stdout.lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
         });
-        Ok(Self { process: Server(process), lines })
+        Ok(Self { process, lines })
     }
 
     /// Sends a command of `KEY=VALUE` fields. After an error the caller must discard this client.
     pub(crate) fn run(&mut self, fields: &[String], brokers: &Deployment) -> Result<Reply, String> {
-        let stdin = self.process.0.stdin.as_mut().expect("the input is piped");
+        let stdin = self.process.stdin.as_mut().expect("the input is piped");
         writeln!(stdin, "{}", fields.join("\t"))
             .map_err(|error| format!("the Java driver has exited: {error}"))?;
         let mut broker_cpu_s = 0.0;

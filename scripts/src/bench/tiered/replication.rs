@@ -2,11 +2,12 @@
 //! latency, and while that store hangs.
 
 use super::store::Store;
-use crate::bench::measure::number;
-use crate::bench::weir_cluster::ThreeNodeCluster;
+use crate::bench::measure::{cpu_s, loadgen_result, number};
+use crate::bench::weir_cluster::start_three;
 use crate::support::steps::{self, Done};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use testkit::{Cluster, try_eventually};
 
 const LOAD: &str = "--rate 20MB --partitions 12 --producers 2 --consumers 2 --linger-ms 100 \
                     --batch-size 1000000 --enable-idempotence --warmup 5s --duration 30s";
@@ -17,13 +18,13 @@ const WINDOW: Duration = Duration::from_secs(20);
 const PLANNED: [f64; 2] = [12.0, 24.0];
 
 /// The bytes that the brokers have received on the connections that they opened to each other.
-fn bytes_between(cluster: &ThreeNodeCluster) -> Result<f64, String> {
+fn bytes_between(cluster: &Cluster) -> Result<f64, String> {
     let (sockets, mut total) = (steps::output("ss", &["-tinpHO"])?, 0.0);
     for line in sockets.lines() {
         let peer = line.split_whitespace().nth(4).unwrap_or_default();
         let is_of_broker =
-            cluster.nodes.iter().any(|node| line.contains(&format!("pid={},", node.0.id())));
-        if is_of_broker && cluster.servers.split(',').any(|server| server == peer) {
+            cluster.nodes.iter().any(|node| line.contains(&format!("pid={},", node.pid())));
+        if is_of_broker && cluster.nodes.iter().any(|node| node.address == peer) {
             let counts = line.split_whitespace().filter_map(|word| {
                 word.strip_prefix("bytes_received:")
                     .or(word.strip_prefix("bytes_sent:"))?
@@ -41,20 +42,21 @@ fn measure(name: &str, through_bucket: bool, hangs: bool) -> Result<[f64; 3], St
     let store = Store::start()?;
     let flags =
         [store.flags(), vec!["--broker.rack={id}".to_owned(), "--weir.shards=1".to_owned()]];
-    let cluster = ThreeNodeCluster::start_with(&flags.concat())?;
+    let cluster = start_three(&flags.concat())?;
     let load = format!("{LOAD} --topic-config weir.remote.replication.enable={through_bucket}");
     let sample = || -> Result<(Instant, [f64; 4]), String> {
         let [puts, gets] = store.requests();
-        Ok((Instant::now(), [bytes_between(&cluster)?, puts, gets, cluster.cpu_s()?.iter().sum()]))
+        let cpu = cluster.nodes.iter().map(|node| cpu_s(node.pid())).sum::<Result<_, _>>()?;
+        Ok((Instant::now(), [bytes_between(&cluster)?, puts, gets, cpu]))
     };
     let (result, samples) = std::thread::scope(|scope| {
-        let running = scope.spawn(|| cluster.load("load", &load));
+        let running = scope.spawn(|| loadgen_result(&cluster.nodes[0], &load));
         // The first records always travel directly, which shows when the warm-up has begun.
-        while !running.is_finished() && bytes_between(&cluster).is_ok_and(|bytes| bytes < 2e6) {
-            sleep(Duration::from_millis(200));
-        }
+        let began = try_eventually("the load begins", || {
+            running.is_finished() || !bytes_between(&cluster).is_ok_and(|bytes| bytes < 2e6)
+        });
         sleep(Duration::from_secs(8));
-        let first = sample();
+        let first = began.and_then(|()| sample());
         if hangs {
             store.hang();
         }

@@ -3,18 +3,15 @@
 
 use super::raw_consumer::RawConsumer;
 use super::store::{LATENCY, Store};
-use crate::bench::measure::{cpu_s, loadgen_result, number, proc_field, with_weir};
+use crate::bench::measure::{admin, cpu_s, loadgen_result, number, proc_field, series, start_weir};
 use crate::bench::spread::{Spread, figure};
-use crate::bench::weir_cluster::ThreeNodeCluster;
-use crate::support::steps::{Done, program};
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::path::Path;
+use crate::bench::weir_cluster::{start_stopped, start_three};
+use crate::support::server_process::empty_home;
+use crate::support::steps::Done;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
-use testkit::Command;
-use testkit::free_address;
+use testkit::{Broker, try_eventually};
 
 const MIB: u64 = 1 << 20;
 const RECORD_BYTES: f64 = 1024.0;
@@ -22,6 +19,7 @@ const TIERED: &str = "--topic-config remote.storage.enable=true";
 const BULK: &str = "--batch-size 262144 --linger-ms 10 --warmup 0s";
 const FREQUENT_CHECKS: [&str; 2] =
     ["--remote.log.manager.task.interval.ms=500", "--log.retention.check.interval.ms=500"];
+const METRICS: &str = "--weir.metrics.listen=127.0.0.1:0";
 const COLD_TOPIC: &str = "cold";
 const ROUNDS_MAX: usize = 3;
 
@@ -63,55 +61,19 @@ const TRIAL: Plan = Plan {
     cold_readers: 50,
 };
 
-/// A running standalone broker that tiers to the benchmark's fake S3 server.
-struct Broker<'b> {
-    address: &'b str,
-    pid: u32,
-    home: &'b Path,
-    metrics: String,
-}
-
-impl Broker<'_> {
-    fn load(&self, flags: &str) -> Result<String, String> {
-        let output = self.home.join("result");
-        let _ = std::fs::remove_dir_all(&output);
-        loadgen_result(flags, self.address, self.pid, &output)
-    }
-}
-
-fn with_broker(store: &Store, more: &[&str], body: impl FnOnce(&Broker<'_>) -> Done) -> Done {
-    let (metrics, own) = (free_address(), store.flags());
-    let mut flags = vec!["--weir.metrics.listen", &metrics, "--group.initial.rebalance.delay.ms=0"];
-    flags.extend(own.iter().map(String::as_str).chain(FREQUENT_CHECKS).chain(more.iter().copied()));
-    let done = with_weir(&flags, |address, pid, home| {
-        body(&Broker { address, pid, home, metrics: metrics.clone() })
-    });
+/// Empties the store, and starts a fresh broker that tiers to it.
+fn start_tiered(store: &Store, more: &[&str]) -> Result<Broker, String> {
     store.clear();
-    done
+    let own = store.flags();
+    let mut flags = vec![METRICS, "--group.initial.rebalance.delay.ms=0"];
+    flags.extend(own.iter().map(String::as_str).chain(more.iter().copied()));
+    start_weir(&flags)
 }
 
 /// The sum of the series that start with `name`.
-fn metric(address: &str, name: &str) -> Result<f64, String> {
-    let mut page = String::new();
-    let read = TcpStream::connect(address).and_then(|mut stream| {
-        stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n")?;
-        stream.read_to_string(&mut page)
-    });
-    read.map_err(|error| format!("{address}/metrics: {error}"))?;
-    let series = page.lines().filter(|line| line.starts_with(name));
-    let values = series.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
-    values.reduce(|a, b| a + b).ok_or_else(|| format!("the broker does not export {name}"))
-}
-
-fn until(what: &str, mut condition: impl FnMut() -> bool) -> Done {
-    let started = Instant::now();
-    while !condition() {
-        if started.elapsed() > Duration::from_secs(60) {
-            return Err(format!("timed out waiting until {what}"));
-        }
-        sleep(Duration::from_millis(50));
-    }
-    Ok(())
+fn metric(broker: &Broker, name: &str) -> Result<f64, String> {
+    let sum = series(broker, name)?.into_iter().reduce(|a, b| a + b);
+    sum.ok_or_else(|| format!("the broker does not export {name}"))
 }
 
 fn stored_bytes(store: &Store) -> f64 {
@@ -127,13 +89,17 @@ pub(crate) fn run(rounds: usize, is_trial: bool) -> Done {
     let store = Store::start()?;
     println!("the store adds {} ms to every request", LATENCY.as_millis());
     upload_cost(plan, &store, rounds)?;
-    with_broker(&store, &[&format!("--weir.remote.cache.bytes={}", plan.cache_bytes)], |broker| {
-        let cold_end = cold_consumer(plan, &store, broker)?;
-        tail_readers(plan, broker, cold_end, rounds)?;
-        many_cold_readers(plan, broker, cold_end)?;
-        limit_downloads(broker, plan.limited_bytes_per_s)?;
-        tail_readers(plan, broker, cold_end, rounds)
-    })?;
+    let cache = format!("--weir.remote.cache.bytes={}", plan.cache_bytes);
+    let broker = start_tiered(&store, &[&FREQUENT_CHECKS[..], &[&cache]].concat())?;
+    let cold_end = cold_consumer(plan, &store, &broker)?;
+    tail_readers(plan, &broker, cold_end, rounds)?;
+    many_cold_readers(plan, &broker, cold_end)?;
+    let limit =
+        format!("remote.log.manager.fetch.max.bytes.per.second={}", plan.limited_bytes_per_s);
+    println!("with {limit}:");
+    admin(&broker.address, &format!("config set cluster {limit}"))?;
+    tail_readers(plan, &broker, cold_end, rounds)?;
+    drop(broker);
     small_objects(plan, &store)?;
     replaced_broker(plan, &store)
 }
@@ -141,37 +107,28 @@ pub(crate) fn run(rounds: usize, is_trial: bool) -> Done {
 /// Measures how many small objects per second one consumer reads from the object store. A low-rate
 /// partition is first uploaded as one object for every few records.
 fn small_objects(plan: &Plan, store: &Store) -> Done {
-    let (metrics, mut flags) = (free_address(), store.flags());
-    flags.push(format!("--weir.metrics.listen={metrics}"));
-    flags.extend(
-        ["--remote.log.manager.task.interval.ms=1", "--weir.remote.upload.interval.ms=1"]
-            .map(str::to_owned),
+    let flags = ["--remote.log.manager.task.interval.ms=1", "--weir.remote.upload.interval.ms=1"];
+    let broker = start_tiered(store, &flags)?;
+    let load = format!(
+        "--topic {COLD_TOPIC} --keep-topic --partitions 1 --consumers 0 --rate 40 --warmup 0s \
+         --duration {}s {TIERED} --topic-config local.retention.ms=1000",
+        5 * plan.run_s
     );
-    let done =
-        with_weir(&Vec::from_iter(flags.iter().map(String::as_str)), |address, pid, home| {
-            let result = Broker { address, pid, home, metrics: metrics.clone() }.load(&format!(
-            "--topic {COLD_TOPIC} --keep-topic --partitions 1 --consumers 0 --rate 40 --warmup 0s \
-             --duration {}s {TIERED} --topic-config local.retention.ms=1000",
-            5 * plan.run_s
-        ))?;
-            let end = number(&result, "/throughput/acknowledged_records")? as i64;
-            let local = || metric(&metrics, "weir_partition_bytes{topic=\"cold\"");
-            until("all records are evicted", || local().is_ok_and(|bytes| bytes == 0.0))?;
-            let (objects, started) = (store.data_objects().len(), Instant::now());
-            let read = || {
-                let mut consumer = RawConsumer::connect(address, COLD_TOPIC, 0)?;
-                while consumer.offset < end {
-                    consumer.fetch()?;
-                }
-                std::io::Result::Ok(())
-            };
-            read().map_err(|error| format!("the reader of small objects failed: {error}"))?;
-            let per_s = figure(objects as f64 / started.elapsed().as_secs_f64());
-            println!("one consumer read {objects} small objects at {per_s} a second");
-            Ok(())
-        });
-    store.clear();
-    done
+    let end = number(&loadgen_result(&broker, &load)?, "/throughput/acknowledged_records")? as i64;
+    let local = || metric(&broker, "weir_partition_bytes{topic=\"cold\"");
+    try_eventually("all records are evicted", || local().is_ok_and(|bytes| bytes == 0.0))?;
+    let (objects, started) = (store.data_objects().len(), Instant::now());
+    let read = || {
+        let mut consumer = RawConsumer::connect(&broker.address, COLD_TOPIC, 0)?;
+        while consumer.offset < end {
+            consumer.fetch()?;
+        }
+        std::io::Result::Ok(())
+    };
+    read().map_err(|error| format!("the reader of small objects failed: {error}"))?;
+    let per_s = figure(objects as f64 / started.elapsed().as_secs_f64());
+    println!("one consumer read {objects} small objects at {per_s} a second");
+    Ok(())
 }
 
 /// Measures the broker's CPU seconds per GB without tiering, and with uploads that use CRC-32C or
@@ -185,14 +142,15 @@ fn upload_cost(plan: &Plan, store: &Store, rounds: usize) -> Done {
         for variant in (round..round + costs.len()).map(|turn| turn % 3) {
             let is_tiered = variant > 0;
             store.set_ignores_crc32c(variant == 2);
-            with_broker(store, &["--weir.remote.upload.interval.ms=3000"], |broker| {
-                let before = cpu_s(broker.pid)?;
-                let topic = if is_tiered { TIERED } else { "" };
-                let bytes = produced_bytes(&broker.load(&format!("{load} {topic}"))?)?;
-                until("all records are uploaded", || !is_tiered || stored_bytes(store) >= bytes)?;
-                costs[variant].push((cpu_s(broker.pid)? - before) / (bytes / 1e9));
-                Ok(())
+            let flags = [&FREQUENT_CHECKS[..], &["--weir.remote.upload.interval.ms=3000"]].concat();
+            let broker = start_tiered(store, &flags)?;
+            let before = cpu_s(broker.pid())?;
+            let topic = if is_tiered { TIERED } else { "" };
+            let bytes = produced_bytes(&loadgen_result(&broker, &format!("{load} {topic}"))?)?;
+            try_eventually("all records are uploaded", || {
+                !is_tiered || stored_bytes(store) >= bytes
             })?;
+            costs[variant].push((cpu_s(broker.pid())? - before) / (bytes / 1e9));
         }
         let [without, crc32c, md5] = costs.each_ref().map(|costs| costs[round]);
         println!("  round {}: {without:.3}, {crc32c:.3}, {md5:.3}", round + 1);
@@ -209,18 +167,21 @@ fn upload_cost(plan: &Plan, store: &Store, rounds: usize) -> Done {
 
 /// Fills a tiered topic and measures one consumer that reads it from the object store. Returns an
 /// offset below which no record is on the broker's disk.
-fn cold_consumer(plan: &Plan, store: &Store, broker: &Broker<'_>) -> Result<i64, String> {
+fn cold_consumer(plan: &Plan, store: &Store, broker: &Broker) -> Result<i64, String> {
     // The write rate drops to 20 records/s before the backlog is evicted from the local disk.
     let backlog = 0.8 * f64::from(plan.records_per_s * plan.run_s) * RECORD_BYTES;
-    let result = broker.load(&format!(
-        "--topic {COLD_TOPIC} --keep-topic --rate-profile steps:{}{} --duration {}s {BULK} \
+    let result = loadgen_result(
+        broker,
+        &format!(
+            "--topic {COLD_TOPIC} --keep-topic --rate-profile steps:{}{} --duration {}s {BULK} \
          --cold-backlog {backlog} --producers 1 {TIERED} --topic-config local.retention.ms=3000 \
          --topic-config segment.bytes={}",
-        plan.records_per_s,
-        ",20".repeat(plan.cold_periods as usize),
-        (1 + plan.cold_periods) * plan.run_s,
-        plan.segment_bytes
-    ))?;
+            plan.records_per_s,
+            ",20".repeat(plan.cold_periods as usize),
+            (1 + plan.cold_periods) * plan.run_s,
+            plan.segment_bytes
+        ),
+    )?;
     let cold = number(&result, "/cold_reads/bytes_per_s").map_err(|_| {
         let result: serde_json::Value = serde_json::from_str(&result).unwrap_or_default();
         format!("loadgen measured no cold reads: {}", result["cold_reads"])
@@ -246,7 +207,7 @@ fn cold_consumer(plan: &Plan, store: &Store, broker: &Broker<'_>) -> Result<i64,
 /// Runs `body` while consumers, spread evenly over the offsets below `end`, read those offsets
 /// repeatedly. Also returns the bytes that each consumer read.
 fn beside_cold_readers<T>(
-    broker: &Broker<'_>,
+    broker: &Broker,
     (readers, end): (usize, i64),
     body: impl FnOnce() -> Result<T, String>,
 ) -> Result<(T, Vec<usize>), String> {
@@ -254,7 +215,7 @@ fn beside_cold_readers<T>(
     let read = |number: usize| -> std::io::Result<usize> {
         let first = end * number as i64 / readers as i64;
         let (mut consumer, mut bytes) =
-            (RawConsumer::connect(broker.address, COLD_TOPIC, first)?, 0);
+            (RawConsumer::connect(&broker.address, COLD_TOPIC, first)?, 0);
         while !is_over.load(Relaxed) {
             bytes += consumer.fetch()?;
             consumer.offset %= end;
@@ -272,18 +233,18 @@ fn beside_cold_readers<T>(
     })
 }
 
-fn tail_readers(plan: &Plan, broker: &Broker<'_>, cold_end: i64, rounds: usize) -> Done {
+fn tail_readers(plan: &Plan, broker: &Broker, cold_end: i64, rounds: usize) -> Done {
     let (rate, run_s) = (plan.tail_records_per_s, plan.run_s - 1);
     let load = format!("--rate {rate} --partitions 4 --warmup 1s --duration {run_s}s");
     println!("end-to-end p99 (ms) of tail readers, alone and beside a cold consumer; {load}");
-    let downloaded = || metric(&broker.metrics, "weir_remote_bytes_total{operation=\"get\"");
+    let downloaded = || metric(broker, "weir_remote_bytes_total{operation=\"get\"");
     let mut p99 = [Vec::new(), Vec::new()];
     for round in 0..rounds {
         let mut cold_per_s = 0.0;
         for readers in [round % 2, 1 - round % 2] {
             let (before, started) = (downloaded()?, Instant::now());
             let (result, _) =
-                beside_cold_readers(broker, (readers, cold_end), || broker.load(&load))?;
+                beside_cold_readers(broker, (readers, cold_end), || loadgen_result(broker, &load))?;
             p99[readers].push(number(&result, "/latency/end_to_end/p99_ms")?);
             if readers > 0 {
                 cold_per_s = (downloaded()? - before) / started.elapsed().as_secs_f64();
@@ -298,21 +259,9 @@ fn tail_readers(plan: &Plan, broker: &Broker<'_>, cold_end: i64, rounds: usize) 
     Ok(())
 }
 
-fn limit_downloads(broker: &Broker<'_>, bytes_per_s: u64) -> Done {
-    let setting = format!("remote.log.manager.fetch.max.bytes.per.second={bytes_per_s}");
-    println!("with {setting}:");
-    let mut weir = Command::new(program("weir"));
-    let output = weir.args(["config", "set", "cluster", &setting, "-b", broker.address]).output();
-    let output = output.map_err(|error| format!("weir: {error}"))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(format!("cannot set {setting}: {}", String::from_utf8_lossy(&output.stderr))),
-    }
-}
-
-fn many_cold_readers(plan: &Plan, broker: &Broker<'_>, cold_end: i64) -> Done {
-    let resident = || proc_field(broker.pid, "status", "VmRSS:").map(|kib| kib * 1024.0);
-    let cached = || metric(&broker.metrics, "weir_remote_cache_bytes");
+fn many_cold_readers(plan: &Plan, broker: &Broker, cold_end: i64) -> Done {
+    let resident = || proc_field(broker.pid(), "status", "VmRSS:").map(|kib| kib * 1024.0);
+    let cached = || metric(broker, "weir_remote_cache_bytes");
     let (resident_before, cached_before) = (resident()?, cached()?);
     let sample = || {
         let (started, mut peaks) = (Instant::now(), [0.0f64; 2]);
@@ -344,13 +293,9 @@ fn many_cold_readers(plan: &Plan, broker: &Broker<'_>, cold_end: i64) -> Done {
 /// Replaces a broker of a tiered cluster with an empty one, and prints how much data it replicates.
 /// The new broker never checks retention, so the size of its replica is all that it copied.
 fn replaced_broker(plan: &Plan, store: &Store) -> Done {
-    let mut flags = store.flags();
-    let mut rare_checks = flags.clone();
-    flags.extend(FREQUENT_CHECKS.map(str::to_owned));
-    rare_checks.extend(FREQUENT_CHECKS.map(|flag| flag.replace("=500", "=3600000")));
-    let metrics = free_address();
-    rare_checks.push(format!("--weir.metrics.listen={metrics}"));
-    let mut three = ThreeNodeCluster::start_with(&flags)?;
+    store.clear();
+    let mut three =
+        start_three(&[store.flags(), FREQUENT_CHECKS.map(str::to_owned).into()].concat())?;
     let (segment, retention) = (plan.segment_bytes / 4, plan.segment_bytes);
     let load = format!(
         "--topic history --keep-topic --rate {} --duration {}s {BULK} --consumers 0 {TIERED} \
@@ -358,13 +303,24 @@ fn replaced_broker(plan: &Plan, store: &Store) -> Done {
         plan.records_per_s / 2,
         2 * plan.run_s
     );
-    let history = produced_bytes(&three.load("history", &load)?)?;
-    until("the closed segments are uploaded", || stored_bytes(store) >= history - segment as f64)?;
-    three.replace(2, &rare_checks)?;
-    let size = || metric(&metrics, "weir_partition_bytes{topic=\"history\"");
-    until("the new replica is in the ISR", || {
-        let lagging = three.weir("cluster partitions --under-replicated --format json");
-        lagging.is_ok_and(|json| json.trim() == "[]") && size().is_ok()
+    let history = produced_bytes(&loadgen_result(&three.nodes[0], &load)?)?;
+    try_eventually("the closed segments are uploaded", || {
+        stored_bytes(store) >= history - segment as f64
+    })?;
+    three.kill(2);
+    let replaced = &mut three.nodes[2];
+    let _ = std::fs::remove_dir_all(replaced.data());
+    replaced.args.retain(|flag| !FREQUENT_CHECKS.contains(&flag.as_str()));
+    replaced.args.extend(FREQUENT_CHECKS.map(|flag| flag.replace("=500", "=3600000")));
+    replaced.args.push(METRICS.to_owned());
+    start_stopped(&mut three)?;
+    let size = || metric(&three.nodes[2], "weir_partition_bytes{topic=\"history\"");
+    try_eventually("the new replica is in the ISR", || {
+        let lagging = admin(
+            &three.bootstrap_servers(),
+            "cluster partitions --under-replicated --format json",
+        );
+        lagging.is_ok_and(|json| json == "[]") && size().is_ok()
     })?;
     let [copied, history, retention] =
         [size()?, history, retention as f64].map(|bytes| figure(bytes / MIB as f64));
@@ -372,7 +328,6 @@ fn replaced_broker(plan: &Plan, store: &Store) -> Done {
         "a replaced broker copied {copied} MiB of a history of {history} MiB with a local retention \
          of {retention} MiB"
     );
-    let home = three.home.clone();
     drop(three);
-    std::fs::remove_dir_all(home).map_err(|error| error.to_string())
+    empty_home().map(drop)
 }

@@ -1,5 +1,6 @@
 //! Controls `benches fake-store`, the S3 server of the tiered storage benchmarks. A plain parallel
 //! download from it is the baseline for the broker's read rate.
+#![expect(clippy::disallowed_types, reason = "the threads of a benchmark share the server")]
 
 use crate::support::steps::program;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -72,8 +73,7 @@ impl Store {
         self.execute("hang");
     }
 
-    /// Deletes all objects from the fake S3 server to free their memory, after the brokers of a
-    /// measurement have stopped.
+    /// Deletes all objects from the fake S3 server to free their memory. No broker may be running.
     pub(super) fn clear(&self) {
         self.execute("clear");
     }
