@@ -137,7 +137,7 @@ install_scripts() {
 }
 
 install_weir() {
-    strip -o "$root/usr/bin/weir" "$1"
+    strip --strip-debug -o "$root/usr/bin/weir" "$1"
     chmod 755 "$root/usr/bin/weir"
     install -D -m 644 "$2" "$root/usr/share/doc/weir/THIRD-PARTY-LICENSES"
     install -m 644 "$here/../../LICENSE" "$root/usr/share/doc/weir/"

@@ -5,7 +5,7 @@
 FROM rust:1-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked -p loadgen && strip target/release/loadgen
+RUN cargo build --release --locked -p loadgen
 
 FROM weir:0.2.0
 COPY --from=build /src/target/release/loadgen /usr/bin/loadgen

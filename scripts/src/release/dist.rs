@@ -34,13 +34,14 @@ pub(crate) fn package(built: &Path) -> Result<PathBuf, String> {
     let stage = dist.join(&name);
     let _ = std::fs::remove_dir_all(&stage);
     for program in PROGRAMS {
-        let stripped = stage.join("bin").join(program);
-        write(&stripped, "")?;
-        steps::run("strip", &["-o", &text(&stripped), &text(&built.join(program))])?;
-        steps::make_executable(&stripped)?;
-        steps::run(&text(&stripped), &["man", &text(&stage.join("share/man/man1"))])?;
+        let staged = stage.join("bin").join(program);
+        write(&staged, "")?;
+        // The symbol table stays, for profiles and backtraces.
+        steps::run("strip", &["--strip-debug", "-o", &text(&staged), &text(&built.join(program))])?;
+        steps::make_executable(&staged)?;
+        steps::run(&text(&staged), &["man", &text(&stage.join("share/man/man1"))])?;
         for (shell, place) in COMPLETIONS {
-            let script = steps::output(&text(&stripped), &["completion", shell])?;
+            let script = steps::output(&text(&staged), &["completion", shell])?;
             write(&stage.join(place.replace("{}", program)), &(script + "\n"))?;
         }
     }

@@ -13,7 +13,6 @@ use testkit::Command;
 
 /// The README's command, with a shorter measurement.
 const MAIN_JOB: &str = "--rate 100000 --partitions 12 --duration 10s --quiet --output result";
-const PROGRAM_BYTES_MAX: u64 = 40_000_000;
 /// The prefix into which `install_from_git` installs.
 const FROM_GIT: &str = "target/compat/install-from-git";
 
@@ -39,12 +38,9 @@ fn install_and_run(home: &Path) -> Done {
     for prefix in [unpacked, installed, top().join(FROM_GIT)] {
         for program in PROGRAMS {
             let path = prefix.join("bin").join(program);
-            let bytes = path.metadata().map_err(|error| format!("{}: {error}", text(&path)))?.len();
-            if bytes > PROGRAM_BYTES_MAX {
-                return Err(format!(
-                    "{} has {bytes} bytes, at most {PROGRAM_BYTES_MAX}",
-                    text(&path)
-                ));
+            // Profiles and backtraces need the symbol table.
+            if !steps::output("readelf", &["--sections", &text(&path)])?.contains(".symtab") {
+                return Err(format!("{} has no symbol table", text(&path)));
             }
             let version = steps::output(&text(&path), &["--version"])?;
             if !version.contains(&commit[..7]) {
