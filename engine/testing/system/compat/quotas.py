@@ -23,6 +23,7 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from oauth import until
 
 TOLERANCE = 0.10
 MEASURED_S = 60
@@ -88,14 +89,6 @@ def watch(seconds):
         pass
 
 
-def wait_for(what, condition):
-    deadline = time.monotonic() + PATIENCE_S
-    while not condition():
-        if time.monotonic() > deadline:
-            raise RuntimeError(f"timed out waiting for {what}")
-        watch(0.05)
-
-
 class Tools:
     """Kafka's tools in one JVM."""
 
@@ -127,7 +120,7 @@ class Tools:
     def run(self, command):
         lines = []
         self.start(command, lines.append)
-        wait_for(command, lambda: "ended" in lines)
+        until(f"{command} ends", lambda: watch(0) or "ended" in lines)
         return "\n".join(lines)
 
 
@@ -318,7 +311,7 @@ def measure(tools, brokers):
         for broker in brokers
     }
     for (broker, case), connections in clients.items():
-        wait_for(f"{case} on {broker.name}", lambda started=connections: any(started))
+        until(f"{case} runs on {broker.name}", lambda own=connections: watch(0) or any(own))
     start = time.monotonic()
     watch(MEASURED_S)
     return {

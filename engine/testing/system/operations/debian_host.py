@@ -9,8 +9,9 @@ import os
 import shutil
 import subprocess
 import tempfile
-import time
 from pathlib import Path
+
+from nodes import until
 
 SYSTEMD = "/lib/systemd/systemd"
 ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C.UTF-8", "HOME": "/root"}
@@ -57,15 +58,6 @@ exec setpriv --bounding-set=$denied env container=test "$@"
 """
 
 
-def wait_until(condition, what):
-    """Returns the first true result of the condition."""
-    deadline = time.monotonic() + PATIENCE_S
-    while not (result := condition()):
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.05)
-    return result
-
-
 def own_cgroup():
     """The directory of this process's cgroup in the version 2 hierarchy, if that is mounted."""
     mounts = [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
@@ -109,9 +101,10 @@ class Host:
             stdin=subprocess.DEVNULL,
         )
         try:
-            wait_until(self._has_booted, "the copy of the machine")
+            until("the copy of the machine has booted", self._has_booted, PATIENCE_S)
             if self.with_systemd:
-                wait_until(lambda: self.succeeds("systemctl is-active basic.target"), "systemd")
+                is_up = "systemctl is-active basic.target"
+                until("systemd is up", lambda: self.succeeds(is_up), PATIENCE_S)
                 self.run("systemctl start systemd-journald.service")
         except BaseException:
             self.__exit__()
@@ -123,7 +116,7 @@ class Host:
         self.unshare.kill()
         self.unshare.wait()
         events = self.cgroup / "cgroup.events"
-        wait_until(lambda: "populated 0" in events.read_text(), "the end of all processes")
+        until("all processes have ended", lambda: "populated 0" in events.read_text(), PATIENCE_S)
         for directory, _, _ in os.walk(self.cgroup, topdown=False):
             os.rmdir(directory)
         shutil.rmtree(self.scratch)

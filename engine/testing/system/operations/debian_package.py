@@ -12,7 +12,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from debian_host import SYSTEMD, Host, obstacle, wait_until
+from debian_host import PATIENCE_S, SYSTEMD, Host, obstacle
+from nodes import until
 
 CONFIG = "/etc/weir/server.properties"
 UNIT = "/usr/lib/systemd/system/weir.service"
@@ -44,7 +45,7 @@ class WithoutSystemd:
                 "echo $$ >/run/weir.pid; cd /var/lib/weir; export NOTIFY_SOCKET=/run/notify; "
                 f"exec {AS_WEIR} {command} >>/run/weir.log 2>&1"
             )
-            wait_until(lambda: self._is_ready(notify), "READY=1")
+            until("Weir is ready", lambda: self._is_ready(notify), PATIENCE_S)
 
     def _is_ready(self, notify):
         assert self.process.poll() is None, "the broker exited before it was ready"
@@ -255,12 +256,12 @@ def supervision(host, service):
     service.start()
     topic, first = Topic(host), service.pid()
     host.run("systemctl reload weir")
-    wait_until(lambda: "SIGHUP" in service.log(), "the reload")
+    until("Weir reloads", lambda: "SIGHUP" in service.log(), PATIENCE_S)
     assert service.pid() == first
 
     host.run(f"{topic.PRODUCE}; kill -s KILL {first}", topic.next_input())
-    wait_until(lambda: service.pid() not in (0, first), "the restart")
-    wait_until(lambda: service.show("ActiveState") == "active", "READY=1")
+    until("Weir restarts", lambda: service.pid() not in (0, first), PATIENCE_S)
+    until("Weir is ready", lambda: service.show("ActiveState") == "active", PATIENCE_S)
     topic.check()
 
     host.run(f"echo num.partitions=many >>{CONFIG}")
@@ -280,13 +281,13 @@ def quorum(host, service):
     host.run(f"cat >>{CONFIG}", cluster.format(1))
     for cancels in [True, False]:
         host.run("systemctl start --no-block weir")
-        wait_until(lambda: "127.0.0.1:9093" in listening(host), "the controller")
+        until("the controller listens", lambda: "127.0.0.1:9093" in listening(host), PATIENCE_S)
         assert service.show("ActiveState") == "activating"
         if cancels:
             service.stop()
     host.run("cat >/tmp/second.properties", cluster.format(2) + "log.dirs=/tmp/second\n")
     host.spawn("weir serve /tmp/second.properties >/tmp/second.log 2>&1", stdin=subprocess.DEVNULL)
-    wait_until(lambda: service.show("ActiveState") == "active", "READY=1")
+    until("Weir is ready", lambda: service.show("ActiveState") == "active", PATIENCE_S)
     assert service.show("NRestarts") == "0"
     host.run("weir topic list")
 
