@@ -155,9 +155,10 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs dpkg: cargo xtask check"]
     fn dpkg_sorts_versions_by_release_and_then_by_time() {
         if !steps::works("dpkg", &["--version"]) {
-            return println!("skipped: dpkg is missing");
+            testkit::unavailable("dpkg is missing");
         }
         let ascending = [
             debian_version("0.1.0", "20261228.235959", "fffffff"),

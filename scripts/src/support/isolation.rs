@@ -105,9 +105,10 @@ mod tests {
     use std::net::TcpListener;
 
     #[test]
+    #[ignore = "needs network namespaces: cargo xtask check"]
     fn confined_program_has_no_route_and_cannot_reach_a_listener_of_its_parent() {
         if let Err(why) = probe() {
-            return println!("skipped: network namespaces are unavailable: {why}");
+            testkit::unavailable(format!("network namespaces are unavailable: {why}"));
         }
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let connect =
