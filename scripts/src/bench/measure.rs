@@ -32,9 +32,9 @@ pub(crate) fn admin(servers: &str, words: &str) -> Result<String, String> {
     steps::output(&program("weir").to_string_lossy(), &args)
 }
 
-/// The values of the broker's series that start with `name`.
-pub(crate) fn series(broker: &Broker, name: &str) -> Result<Vec<f64>, String> {
-    let page = broker.get("/metrics").map_err(|error| format!("/metrics: {error}"))?;
+/// The values of the series that start with `name` on the metrics page at `path`.
+pub(crate) fn series(broker: &Broker, path: &str, name: &str) -> Result<Vec<f64>, String> {
+    let page = broker.get(path).map_err(|error| format!("{path}: {error}"))?;
     let lines = page.lines().filter(|line| line.starts_with(name));
     Ok(lines.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).collect())
 }

@@ -146,7 +146,7 @@ fn cpu_ns(pid: u32) -> Result<f64, String> {
 
 /// The number of records that the broker has accepted.
 fn records_in(broker: &Broker) -> Result<f64, String> {
-    Ok(series(broker, "weir_topic_records_in_total{")?.iter().sum())
+    Ok(series(broker, "/metrics", "weir_topic_records_in_total{")?.iter().sum())
 }
 
 /// Measures the broker's CPU time per record in ns over one interval of length `PHASE`. The metrics

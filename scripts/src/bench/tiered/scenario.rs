@@ -72,7 +72,8 @@ fn start_tiered(store: &Store, more: &[&str]) -> Result<Broker, String> {
 
 /// The sum of the series that start with `name`.
 fn metric(broker: &Broker, name: &str) -> Result<f64, String> {
-    let sum = series(broker, name)?.into_iter().reduce(|a, b| a + b);
+    let both = [series(broker, "/metrics", name)?, series(broker, "/metrics/groups", name)?];
+    let sum = both.concat().into_iter().reduce(|a, b| a + b);
     sum.ok_or_else(|| format!("the broker does not export {name}"))
 }
 
