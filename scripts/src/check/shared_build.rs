@@ -1,38 +1,42 @@
-//! Checks that `weir` and `loadgen` can share one build of the engine.
+//! Checks that `weir` and `loadgen` share one build of the engine, and that xtask and the tests share
+//! one build of their dependencies.
 //!
-//! Cargo chooses the features of a crate for each package that it installs. If they differ for one
-//! crate, it compiles that crate and all its dependents again.
+//! Cargo chooses the features of a crate for the packages that a command selects. If they differ for
+//! one crate, it compiles that crate and all its dependents again.
 
 use crate::support::steps;
 use std::collections::BTreeSet;
 
-/// A complaint for each crate of `weir` that `loadgen` needs with other features.
+/// A complaint for each crate that two of the usual cargo commands need with different features.
 pub(crate) fn complaints() -> Result<Vec<String>, String> {
-    let tree = |package| {
-        let tree =
-            ["tree", "--locked", "--edges=normal,build", "--prefix=none", "--format={p} [{f}]"];
-        steps::output("cargo", &[&tree[..], &["--package", package]].concat())
+    let tree = |selection: &str| {
+        let line = format!("tree --locked --prefix=none {selection}");
+        steps::output("cargo", &line.split(' ').chain(["--format={p} [{f}]"]).collect::<Vec<_>>())
     };
-    Ok(differences(&tree("weir")?, &tree("loadgen")?))
+    let package = |name| tree(&format!("--edges=normal,build --package={name}"));
+    let mut complaints =
+        differences(("weir", &package("weir")?), ("loadgen", &package("loadgen")?));
+    let tests = tree("--edges=normal,build,dev")?;
+    complaints.extend(differences(("xtask", &package("scripts")?), ("cargo test", &tests)));
+    Ok(complaints)
 }
 
-fn differences(weir: &str, loadgen: &str) -> Vec<String> {
+/// Compares two builds, each given by its name and its tree. The first must be a part of the second.
+fn differences((small, part): (&str, &str), (large, whole): (&str, &str)) -> Vec<String> {
     let units = |tree: &str| -> BTreeSet<String> {
         tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
     };
-    let (weir, loadgen) = (units(weir), units(loadgen));
+    let (part, whole) = (units(part), units(whole));
     let complaint = |unit: &String| {
         let package = unit.split('[').next().unwrap_or_default();
-        let other = loadgen
-            .iter()
-            .find(|other| other.starts_with(package))
-            .map_or("nothing", |other| other);
+        let other = whole.iter().find(|other| other.starts_with(package));
         format!(
-            "weir builds {unit}, but loadgen builds {other}, so an installation compiles the engine \
-             twice; enable the missing features with a features-of entry in Cargo.toml"
+            "{small} builds {unit}, but {large} builds {}, so cargo compiles it twice; enable the \
+             missing features with a features-of entry in Cargo.toml",
+            other.map_or("nothing", |other| other)
         )
     };
-    weir.difference(&loadgen).map(complaint).collect()
+    part.difference(&whole).map(complaint).collect()
 }
 
 #[cfg(test)]
@@ -41,9 +45,9 @@ mod tests {
 
     #[test]
     fn crate_is_reported_only_if_weir_and_loadgen_build_it_with_different_features() {
-        let weir = "a v1 [std]\nb v1 []\na v1 [std] (*)";
-        assert!(differences(weir, "a v1 [std]\nb v1 [] (*)\nc v1 [std]").is_empty());
-        let found = differences(weir, "a v1 [alloc,std]\nb v1 []");
+        let weir = ("weir", "a v1 [std]\nb v1 []\na v1 [std] (*)");
+        assert!(differences(weir, ("loadgen", "a v1 [std]\nb v1 [] (*)\nc v1 [std]")).is_empty());
+        let found = differences(weir, ("loadgen", "a v1 [alloc,std]\nb v1 []"));
         assert!(matches!(&found[..], [one] if one.contains("loadgen builds a v1 [alloc,std]")));
     }
 }

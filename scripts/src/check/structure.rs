@@ -13,7 +13,7 @@ const CIRCLES: &[(&str, usize)] = &[];
 pub(crate) const FUNCTION_LINES_MAX: usize = 70;
 /// The total number of lines by which a crate's functions may exceed `FUNCTION_LINES_MAX`.
 const LONG_FUNCTIONS: &[(&str, usize)] =
-    &[("engine/runtime", 0), ("loadgen", 91), ("benches", 18), ("scripts", 2)];
+    &[("engine/runtime", 0), ("loadgen", 91), ("scripts", 2)];
 
 /// The top-level modules of a crate, lowest first. Each may import only those before it. A
 /// listed submodule is a layer of its own.

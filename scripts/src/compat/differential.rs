@@ -87,7 +87,7 @@ fn on_three_nodes(libs: &Path) -> Done {
 
 fn run_test(filter: &str, variables: &[String]) -> Done {
     // Select the same packages as `cargo xtask check`, so that cargo reuses that build.
-    let cargo = "cargo test --quiet --workspace --exclude comparators --test process --";
+    let cargo = "cargo test --quiet --test process --";
     let variables = variables.iter().map(String::as_str);
     let args: Vec<&str> =
         variables.chain(cargo.split(' ')).chain([filter, "--ignored", "--nocapture"]).collect();
