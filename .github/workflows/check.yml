@@ -34,7 +34,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: ["backends,install,criterion", "loadgen,releases,alerts,balancing,tiered", java, suites, "audit,fuzz", mutants, seeds]
+        parts: ["backends,install,criterion", "timing,loadgen,releases,alerts,balancing,tiered", java, suites, "audit,fuzz", mutants, seeds]
     steps:
       - uses: actions/checkout@v4
         with:

@@ -275,6 +275,7 @@ mod tests {
     const PLAIN: &[u8] = &[2, b'v', 0];
 
     #[test]
+    #[ignore = "slow: cargo xtask check"]
     fn valid_records_match_their_batch_header() {
         for count in [1, 2, 63, 64, 65, 300] {
             let mut builder = BatchBuilder::default();

@@ -16,6 +16,7 @@ fn assert_complete(output: &std::process::Output) {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn an_embedded_run_falls_back_to_epoll_and_names_it() {
     let dir = temporary();
     let output = Filter::Docker.apply_to(|| loadgen(&words(SHORT_RUN), &dir));
@@ -34,6 +35,7 @@ fn an_embedded_run_falls_back_to_epoll_and_names_it() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn loadgen_uses_epoll_under_a_seccomp_filter_that_kills_io_uring_callers() {
     let (broker, dir) = (start_broker(), temporary());
     for io in ["auto", "epoll"] {
@@ -50,6 +52,7 @@ fn loadgen_uses_epoll_under_a_seccomp_filter_that_kills_io_uring_callers() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn io_option_reaches_the_embedded_broker_and_a_denied_or_unknown_back_end_is_refused() {
     let dir = temporary();
     assert_complete(&loadgen(&words(&format!("{SHORT_RUN} --io epoll")), &dir));
@@ -64,6 +67,7 @@ fn io_option_reaches_the_embedded_broker_and_a_denied_or_unknown_back_end_is_ref
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn an_embedded_run_leaves_nothing_in_shared_memory() {
     let memory = runtime::fs::TemporaryDir::new(Path::new("/dev/shm"), "loadgen-test").unwrap();
     let shared = format!("--broker-config weir.tail.shared={}", memory.path().display());

@@ -28,6 +28,7 @@ fn verified(line: &str, more: &[&str]) -> (Value, String) {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn read_committed_consumer_skips_aborted_transactions() {
     let line = "--rate 2000 --partitions 3 --transaction-duration-ms 50 --abort-share 0.5 --duration 2s --warmup 300ms \
                 --seed 3 --quiet --isolation-level";
@@ -43,6 +44,7 @@ fn read_committed_consumer_skips_aborted_transactions() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn tombstones_headers_and_documents_are_verified_across_reconnects() {
     let line = "--rate 2000 --partitions 2 --key uniform:100 --tombstones 0.2 --headers 3 --payload json --record-size 200 \
                 --reconnect-every 200ms --duration 2s --warmup 300ms --quiet";
@@ -54,6 +56,7 @@ fn tombstones_headers_and_documents_are_verified_across_reconnects() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn members_of_consumer_and_share_groups_get_every_record() {
     for protocol in ["consumer", "share"] {
         let line =
@@ -84,6 +87,7 @@ fn registry() -> (String, std::thread::JoinHandle<String>) {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn schema_is_registered_and_the_registry_password_is_redacted() {
     let (address, serving) = registry();
     let url = format!("http://me:very-secret@{address}");
@@ -97,6 +101,7 @@ fn schema_is_registered_and_the_registry_password_is_redacted() {
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn backlog_accumulates_and_consumers_catch_up() {
     let line = "--rate 5000 --partitions 2 --groups 2 --record-size 1000 --backlog 5MB --duration 4s --warmup 300ms --quiet";
     let (json, text) = verified(line, &[]);
@@ -134,6 +139,7 @@ fn mix_with_cold_backlogs(duration: &str) -> ([Value; 3], String) {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn a_cold_backlog_is_read_from_tiered_storage_beside_a_tail_reader() {
     // A busy machine needs a longer run.
     let mut runs = ["4s", "15s", "60s"].into_iter().map(mix_with_cold_backlogs);
@@ -154,6 +160,7 @@ fn a_cold_backlog_is_refused_without_tiering() {
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn automatic_warmup_ends_at_a_steady_state() {
     let line = "--rate 1000 --partitions 2 --warmup auto --duration 1s --quiet";
     let (json, text) = verified(line, &[]);
@@ -175,6 +182,7 @@ fn run(args: &[&str], inside: &Path) -> (Option<i32>, String) {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn kafka_perf_output_matches_kafka_and_its_topic_is_recorded_and_replayed() {
     let (dir, broker) = (temporary(), start_broker());
     let at = ["--bootstrap-server", &broker.address];
@@ -216,6 +224,7 @@ fn kafka_perf_output_matches_kafka_and_its_topic_is_recorded_and_replayed() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn concurrent_loads_are_evaluated_separately() {
     let dir = temporary();
     let path = dir.path().join("mix");

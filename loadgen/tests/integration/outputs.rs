@@ -97,6 +97,7 @@ fn errors_name_the_option_without_its_secret() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn run_outputs_contain_no_secret_and_a_scenario_with_a_redacted_password_is_refused() {
     let options = "--scenario|input|--broker-config|ssl.key.password=MARK|--tag|api.token=MARK|\
                    --fault|exec@100ms=false --password MARK|--omb-json";
@@ -108,6 +109,7 @@ fn run_outputs_contain_no_secret_and_a_scenario_with_a_redacted_password_is_refu
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn sweep_compare_and_mix_redact_secrets_in_the_options_of_their_runs() {
     let setting = "broker-config=ssl.key.password=MARK";
     for (command, report) in [
@@ -139,6 +141,7 @@ fn a_registry_that_echoes_the_request_reveals_no_credentials() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn formulas_html_and_control_characters_are_escaped_in_csv_markdown_and_the_terminal() {
     let vary = "client-id==1+1,\"<b>\x1b[2J\nforged";
     let run = run(&format!("sweep|--vary|{vary}|{SHORT_RUN}|--output|out"), "");

@@ -94,6 +94,7 @@ fn number(json: &Value, pointer: &str) -> f64 {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn batches_grow_while_requests_are_in_flight() {
     let _machine = MACHINE.read();
     let broker = proxied(Duration::from_millis(40), |_, _| {});
@@ -108,6 +109,7 @@ fn batches_grow_while_requests_are_in_flight() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn throttle_times_are_honoured_and_reported() {
     let _machine = MACHINE.read();
     let broker = proxied(Duration::ZERO, |key, response| {
@@ -128,6 +130,7 @@ fn throttle_times_are_honoured_and_reported() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn each_load_of_a_mix_has_its_own_client_id_and_throttle_times() {
     let _machine = MACHINE.read();
     let broker = proxied(Duration::ZERO, |key, response| {
@@ -154,6 +157,7 @@ fn each_load_of_a_mix_has_its_own_client_id_and_throttle_times() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn a_consumer_that_retention_overtakes_resets_its_offset() {
     let _machine = MACHINE.read();
     let broker = start("--log.retention.check.interval.ms 100");
@@ -180,6 +184,7 @@ fn an_unreachable_advertised_address_is_named_before_the_run() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn existing_topic_rejects_another_partition_count_and_warns_of_another_replication_factor() {
     let _machine = MACHINE.read();
     let broker = start("");
@@ -228,6 +233,7 @@ fn a_share_group_follows_new_leaders() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn rack_aware_clients_keep_their_bytes_in_their_racks() {
     let _machine = MACHINE.read();
     let racks = |flags: &str| {
@@ -249,6 +255,7 @@ fn rack_aware_clients_keep_their_bytes_in_their_racks() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn commit_every_poll_makes_a_consumer_commit_about_once_per_fetch() {
     static COMMITS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
     const OFFSET_COMMIT: i16 = 8;
@@ -266,6 +273,7 @@ fn commit_every_poll_makes_a_consumer_commit_about_once_per_fetch() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn acknowledged_rate_excludes_the_drain_and_failed_records_cause_exit_code_4() {
     let _machine = MACHINE.read();
     let broker = proxied(Duration::from_millis(100), |_, _| {});
@@ -279,6 +287,7 @@ fn acknowledged_rate_excludes_the_drain_and_failed_records_cause_exit_code_4() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn report_says_that_slow_consumers_fell_behind() {
     let _machine = MACHINE.read();
     let line = "--rate 400 --consumer-delay 5ms --duration 2s --warmup 0s --partitions 1";
@@ -287,6 +296,7 @@ fn report_says_that_slow_consumers_fell_behind() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn records_that_are_still_on_their_way_with_acks_0_are_not_lost() {
     let _machine = MACHINE.read();
     let broker = behind((Duration::from_millis(20), Duration::ZERO), |_, _| {});

@@ -5,6 +5,7 @@ use crate::common::{self, temporary, words};
 use runtime::fs::TemporaryDir;
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn search_and_sweep_write_reports_and_invalid_experiments_are_rejected() {
     let _machine = MACHINE.read();
     let dir = temporary();
@@ -94,6 +95,7 @@ fn contradictory_flags_are_refused_by_name() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn a_flag_that_no_run_applies_causes_a_warning_and_the_run_continues() {
     let dir = directory_with_inputs();
     for (line, flag) in [
@@ -151,6 +153,7 @@ fn a_dry_run_shows_the_options_that_take_effect() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn an_experiment_measures_all_its_records_and_writes_the_requested_files() {
     let _machine = MACHINE.read();
     let dir = temporary();

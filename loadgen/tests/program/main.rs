@@ -30,6 +30,21 @@ fn signal(pid: u32, name: &str) {
 }
 
 #[test]
+fn run_of_a_fixed_number_of_records_consumes_each_once() {
+    let _machine = MACHINE.read();
+    let dir = temporary();
+    let output = loadgen(&words("--num-records 2000 --rate 5000 --partitions 12 --quiet"), &dir);
+    let (json, text) = (result(&dir), String::from_utf8_lossy(&output.stdout));
+    // A busy machine may make the run invalid, but it changes no count.
+    assert!(matches!(output.status.code(), Some(0 | 4)), "{:?} {text}", output.status);
+    for latency in ["produce", "end_to_end"] {
+        assert_eq!(json["latency"][latency]["count"], 2000, "{latency}: {text}");
+    }
+    assert!(text.contains("verified: 0 lost, 0 duplicated"), "{text}");
+}
+
+#[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn run_with_an_embedded_broker_verifies_every_record_and_writes_all_reports() {
     let _machine = MACHINE.read();
     let dir = temporary();
@@ -98,6 +113,7 @@ fn run_with_an_embedded_broker_verifies_every_record_and_writes_all_reports() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn unreadable_broker_metrics_add_a_note_and_keep_the_report() {
     let _machine = MACHINE.read();
     let dir = temporary();
@@ -165,6 +181,7 @@ fn failures_have_their_exit_codes_and_a_clear_message() {
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn a_stall_of_the_broker_shows_in_the_percentiles() {
     let _machine = MACHINE.read();
     // Coordinated omission: a tool that waits for the broker times few records during a stall. This
@@ -257,6 +274,7 @@ fn retries_to_a_rejecting_partition_back_off() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn records_lost_after_consumption_are_counted() {
     let _machine = MACHINE.read();
     let (dir, other, broker) = (temporary(), temporary(), start_broker_at(&free_address()));
@@ -391,6 +409,7 @@ fn agent() -> (Process, String) {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn results_of_several_agents_add_up() {
     let _machine = MACHINE.read();
     let (dir, broker) = (temporary(), start_broker());
@@ -420,6 +439,7 @@ fn results_of_several_agents_add_up() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn killed_agent_still_yields_a_report_and_agents_survive_malformed_input() {
     let _machine = MACHINE.read();
     use std::io::Write;
@@ -454,6 +474,7 @@ fn killed_agent_still_yields_a_report_and_agents_survive_malformed_input() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn killed_broker_ends_the_run_with_a_report() {
     let _machine = MACHINE.read();
     let (dir, mut broker) = (temporary(), start_broker());
@@ -476,6 +497,7 @@ fn killed_broker_ends_the_run_with_a_report() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn ctrl_c_ends_the_run_with_a_report_that_can_be_regenerated() {
     let _machine = MACHINE.read();
     let dir = temporary();
@@ -512,6 +534,7 @@ fn ctrl_c_ends_the_run_with_a_report_that_can_be_regenerated() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn topic_with_other_settings_is_rejected_and_a_missed_assert_objective_fails_the_run() {
     let _machine = MACHINE.read();
     let (dir, broker) = (temporary(), start_broker());

@@ -4,6 +4,7 @@ use crate::MACHINE;
 use crate::common::{loadgen, program, result, start_broker, temporary, words};
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn every_report_names_weir_behind_a_bootstrap_server_and_a_small_backlog_is_invalid() {
     let _machine = MACHINE.read();
     let (dir, broker) = (temporary(), start_broker());

@@ -25,6 +25,8 @@ pub(crate) struct Job {
     dir: PathBuf,
     denies_io_uring: bool,
     deadline: Option<Instant>,
+    /// The command line that a developer types for this job, if it is not the program itself.
+    repeated_by: Option<String>,
 }
 
 /// How a job ended.
@@ -34,6 +36,8 @@ pub(crate) enum Status {
     Failed(String),
     /// The job was stopped because its time budget ran out. That is not a failure.
     OutOfBudget,
+    /// A test called `testkit::unavailable`, because it lacks a tool or a privilege.
+    Unavailable,
 }
 
 /// A job that has ended.
@@ -42,6 +46,8 @@ pub(crate) struct Finished {
     pub(crate) status: Status,
     pub(crate) output: String,
     pub(crate) log: PathBuf,
+    /// The command line that runs the job again.
+    pub(crate) repeat: String,
 }
 
 impl Finished {
@@ -58,6 +64,24 @@ fn skip_reason(line: &str) -> Option<&str> {
     own.map_or(line, |(_, own)| own).trim_start().strip_prefix(SKIP_MARKER)
 }
 
+/// Whether the output is that of a single test whose only panic came from `testkit::unavailable`.
+/// A step that skips one part and fails in another has failed.
+pub(crate) fn is_unavailable(output: &str) -> bool {
+    let count = |text| output.matches(text).count();
+    output.lines().any(|line| skip_reason(line).is_some())
+        && (count(" panicked at "), count(testkit::UNAVAILABLE)) == (1, 1)
+}
+
+/// Joins arguments for a shell.
+fn quoted(args: &[impl AsRef<str>]) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_=:/.,".contains(c);
+    let quote = |arg: &str| match !arg.is_empty() && arg.chars().all(is_plain) {
+        true => arg.to_owned(),
+        false => format!("'{}'", arg.replace('\'', r"'\''")),
+    };
+    args.iter().map(|arg| quote(arg.as_ref())).collect::<Vec<_>>().join(" ")
+}
+
 impl Job {
     pub(crate) fn new(name: impl Into<String>, program: impl AsRef<OsStr>, args: &[&str]) -> Self {
         Self {
@@ -68,6 +92,7 @@ impl Job {
             dir: top(),
             denies_io_uring: false,
             deadline: None,
+            repeated_by: None,
         }
     }
 
@@ -75,6 +100,23 @@ impl Job {
     pub(crate) fn xtask(args: &[&str]) -> Self {
         // A build may replace this program's file while it runs; the link in /proc stays valid.
         Self::new(args.join(" "), format!("/proc/{}/exe", std::process::id()), args)
+            .repeated_by(&format!("cargo xtask {}", quoted(args)))
+    }
+
+    pub(crate) fn repeated_by(self, line: &str) -> Self {
+        Self { repeated_by: Some(line.to_owned()), ..self }
+    }
+
+    /// The command line that runs this job again, with its variables, its filter and its isolation.
+    fn repeat(&self) -> String {
+        let own = || format!("{} {}", self.program.display(), quoted(&self.args));
+        let filter = if self.denies_io_uring { "cargo xtask deny-io-uring " } else { "" };
+        // An xtask subcommand installs its tools and then isolates itself.
+        let line = self.repeated_by.clone().unwrap_or_else(own);
+        let isolation = if line.starts_with("cargo xtask") { "" } else { "cargo xtask isolated " };
+        let variables = self.env.iter().filter(|(name, _)| *name != steps::PROGRAMS_ARE_BUILT);
+        let variables: String = variables.map(|(name, value)| format!("{name}={value} ")).collect();
+        format!("{variables}{filter}{isolation}{line}")
     }
 
     pub(crate) fn env(mut self, name: &'static str, value: impl ToString) -> Self {
@@ -119,16 +161,21 @@ impl Job {
             _ => self.spawn(&log).map_or_else(Status::Failed, |child| self.wait(child)),
         };
         let elapsed = started.elapsed();
+        let output = String::from_utf8_lossy(&std::fs::read(&log).unwrap_or_default()).into_owned();
+        let status = match status {
+            Status::Failed(_) if is_unavailable(&output) => Status::Unavailable,
+            status => status,
+        };
         if elapsed >= SLOW || matches!(status, Status::Failed(_)) {
             let word = match status {
                 Status::Passed => "passed",
                 Status::Failed(_) => "FAILED",
                 Status::OutOfBudget => "stopped",
+                Status::Unavailable => "ignored",
             };
             println!("    {word} in {:.0} s: {}", elapsed.as_secs_f64(), self.name);
         }
-        let output = String::from_utf8_lossy(&std::fs::read(&log).unwrap_or_default()).into_owned();
-        Finished { name: self.name.clone(), status, output, log }
+        Finished { name: self.name.clone(), status, output, log, repeat: self.repeat() }
     }
 
     /// Starts the job's command with its output in the file `log`. A pipe is not used, because a
@@ -229,6 +276,33 @@ mod tests {
     }
 
     #[test]
+    fn test_that_lacks_a_tool_is_unavailable_but_a_failure_after_a_skip_is_a_failure() {
+        if std::env::var_os("LACKS_TOOL").is_some() {
+            testkit::unavailable("no tool");
+        }
+        let test = std::thread::current().name().unwrap().to_owned();
+        let args = ["--exact", &test, "--nocapture"];
+        let own = Job::new("self-test unavailable", std::env::current_exe().unwrap(), &args);
+        let lacking = own.env("LACKS_TOOL", 1).run();
+        assert_eq!((&lacking.status, lacking.skips()), (&Status::Unavailable, vec!["no tool"]));
+        let failing =
+            shell("skips and fails", "echo 'skipped: kcat'; echo 'x panicked at y'; exit 1");
+        assert!(matches!(failing.run().status, Status::Failed(_)));
+    }
+
+    #[test]
+    fn repeat_command_has_the_variables_and_the_filter_of_its_job() {
+        let test = Job::new("t", "/deps/t", &[]).repeated_by("cargo test t").env("WEIR_FROM", 7);
+        assert_eq!(
+            test.without_io_uring().repeat(),
+            "WEIR_FROM=7 cargo xtask deny-io-uring cargo xtask isolated cargo test t"
+        );
+        let verb = Job::xtask(&["mutants", "a|b"]).env(steps::PROGRAMS_ARE_BUILT, 1);
+        assert_eq!(verb.repeat(), "cargo xtask mutants 'a|b'");
+    }
+
+    #[test]
+    #[ignore = "uses real time: cargo xtask check"]
     fn a_job_that_exceeds_its_budget_is_stopped_with_its_children() {
         let deadline = Instant::now() + Duration::from_secs(2);
         let finished = shell("budget", "sleep 600 & echo $!; wait").until(deadline).run();

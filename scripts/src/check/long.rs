@@ -1,10 +1,10 @@
 //! `cargo xtask check --long`: the expensive tests, divided into parts that can be selected, and
 //! bounded by a time budget.
 
-use crate::check::gate::{self, DERIVED_SEEDS_FROM, cores, prebuilt, run_step};
+use crate::check::gate::{self, cores, prebuilt, run_step};
 use crate::check::jobs::{Job, run_all};
 use crate::check::report::Report;
-use crate::check::test_plan::{self, Group, Test};
+use crate::check::test_plan::{self, Group, Test, Tier};
 use crate::compat::operations::RELEASES;
 use crate::support::steps::{Done, works};
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -17,6 +17,8 @@ const LAST_RELEASE: &str = RELEASES[RELEASES.len() - 1];
 pub(crate) enum Part {
     /// Every test that does I/O, on io_uring and on epoll, the real clients on epoll, and the tests of single responses against a cluster of one
     Backends,
+    /// The tests that compare times, such as the delay that one client causes for others
+    Timing,
     /// The tests of loadgen that need the whole machine: faults, stalls and overload
     Loadgen,
     /// `cargo install` and the release archive, each running the main job, and the container image
@@ -51,6 +53,7 @@ enum Step {
     /// A subcommand of xtask, and the programs that it needs.
     Xtask(&'static [&'static str], &'static [&'static str]),
     Backends,
+    Timing,
     Loadgen,
     Comparators,
     Fuzz,
@@ -67,6 +70,7 @@ impl Part {
         use Step::Xtask;
         match self {
             Self::Backends => vec![Step::Backends],
+            Self::Timing => vec![Step::Timing],
             Self::Loadgen => vec![Step::Loadgen],
             Self::Install => vec![
                 Xtask(&["install-test"], &["git"]),
@@ -148,7 +152,12 @@ pub(crate) fn verbs(parts: &[Part]) -> Vec<&'static [&'static str]> {
             needs.iter().all(|program| is_installed(program)).then_some(args)
         }
         Step::Backends => Some(&["compat"][..]),
-        Step::Loadgen | Step::Comparators | Step::Fuzz | Step::Mutants | Step::Seeds => None,
+        Step::Timing
+        | Step::Loadgen
+        | Step::Comparators
+        | Step::Fuzz
+        | Step::Mutants
+        | Step::Seeds => None,
     };
     parts.iter().flat_map(|part| part.steps()).filter_map(verb).collect()
 }
@@ -170,11 +179,8 @@ pub(crate) fn run(parts: &[Part], budget: Duration, mutants: Option<&str>) -> Do
                 None => run_within(&mut report, prebuilt(args), left),
             },
             Step::Backends => run_on_both_backends(&mut report, &tests, deadline),
-            Step::Loadgen => {
-                let alone = tests.iter().filter(|test| test.group() == Group::Exclusive);
-                let jobs: Vec<Job> = alone.map(|test| test.job().until(deadline)).collect();
-                run_step(&mut report, "loadgen with the whole machine", &jobs, 1);
-            }
+            Step::Timing => run_tier(&mut report, &tests, Tier::Timing, cores(), deadline),
+            Step::Loadgen => run_tier(&mut report, &tests, Tier::Loadgen, 1, deadline),
             Step::Comparators => run_within(&mut report, gate::clippy(true), left),
             Step::Fuzz => run_fuzz_tests(&mut report, &tests, seed, deadline),
             Step::Mutants => {
@@ -203,11 +209,17 @@ fn run_within(report: &mut Report, job: Job, left: Duration) {
     run_step(report, &name, &[job.until(Instant::now() + left)], 1);
 }
 
+fn run_tier(report: &mut Report, tests: &[Test], tier: Tier, width: usize, deadline: Instant) {
+    let own = tests.iter().filter(|test| test.tier == tier);
+    let jobs: Vec<Job> = own.map(|test| test.job().until(deadline)).collect();
+    run_step(report, &format!("{tier:?} tests").to_lowercase(), &jobs, width);
+}
+
 fn run_on_both_backends(report: &mut Report, tests: &[Test], deadline: Instant) {
     for (name, group, width) in [
         ("unit tests", Group::Unit, cores()),
         ("process-level tests", Group::Process, 2 * cores()),
-        ("timing-sensitive tests", Group::TimingSensitive, cores() + 1),
+        ("tests that use real time", Group::RealTime, cores() + 1),
         ("loadgen as a program", Group::Exclusive, 1),
     ] {
         let chosen = || tests.iter().filter(|test| test.group() == group && test.does_io());
@@ -241,7 +253,7 @@ fn run_seeds(report: &mut Report, tests: &[Test], seed: u64, share: Duration) {
     report.step("fresh seeds", |report| {
         let (until, mut seeds) = (Instant::now() + share, 0);
         while Instant::now() < until {
-            let from = DERIVED_SEEDS_FROM + seed + seeds;
+            let from = seed + seeds;
             report.record(run_all(&test_plan::seed_jobs(tests, from)?, cores()));
             seeds += test_plan::seeds_per_batch();
         }

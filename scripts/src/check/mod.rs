@@ -2,6 +2,7 @@
 //! gate), and `--long`.
 
 mod documents;
+mod failed_seeds;
 pub(crate) mod fuzz;
 mod gate;
 pub(crate) mod javascript_lint;
@@ -75,6 +76,7 @@ impl Options {
 }
 
 pub(crate) fn run(options: &Options) -> Done {
+    let _ = std::fs::remove_dir_all(jobs::logs());
     if options.quick {
         return gate::run_quick();
     }

@@ -218,8 +218,16 @@ impl MutantBuild {
     /// Whether a package's tests fail. `package` may be followed by a test selection, such as
     /// `--test name`.
     fn fails(&self, package: &str) -> Result<bool, String> {
-        let args: Vec<&str> = package.split_whitespace().collect();
+        let mut args: Vec<&str> = package.split_whitespace().collect();
+        args.extend((!args.contains(&"--")).then_some("--"));
+        args.push("--include-ignored");
         let output = self.cargo(&args).output().map_err(|error| format!("cargo: {error}"))?;
+        // A test that lacks a tool fails with any mutant or none.
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let unavailable = printed.matches(testkit::UNAVAILABLE).count();
+        if unavailable > 0 && unavailable == printed.matches(" panicked at ").count() {
+            return Err(format!("its tests cannot run on this machine:\n{printed}"));
+        }
         // A build error does not count as a test failure, but a test that aborts does.
         let reported = String::from_utf8_lossy(&output.stderr);
         match output.status.success() || reported.contains("test failed, to rerun") {
@@ -237,7 +245,7 @@ impl MutantBuild {
         if !build.status.success() {
             return Err(format!("does not build:\n{}", String::from_utf8_lossy(&build.stderr)));
         }
-        let mut command = self.cargo(&[&target[..], &[&main]].concat());
+        let mut command = self.cargo(&[&target[..], &["--", &main, "--include-ignored"]].concat());
         command.env("WEIR_RUNS", runs.to_string());
         if let Some(seed) = seed {
             command.env("WEIR_SEED", seed.to_string());

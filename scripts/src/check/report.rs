@@ -81,14 +81,18 @@ impl Report {
             let skips = job.skips();
             match &job.status {
                 Status::Passed => self.passed += usize::from(skips.is_empty()),
+                Status::Unavailable => {}
                 Status::OutOfBudget => {
                     self.skip(format!("{}: the time budget ran out", job.name));
                 }
                 Status::Failed(why) => {
                     let lines: Vec<&str> = job.output.lines().collect();
                     let tail = lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n");
-                    let log = job.log.display();
-                    self.failures.push(format!("{}: {why}; full output: {log}\n{tail}", job.name));
+                    let Finished { name, log, repeat, .. } = &job;
+                    let log = log.display();
+                    self.failures.push(format!(
+                        "{name}: {why}\n{tail}\nfull output: {log}\nrepeat: {repeat}"
+                    ));
                 }
             }
             skips.iter().for_each(|reason| self.skip(format!("{}: {reason}", job.name)));
@@ -132,7 +136,7 @@ impl Report {
             }
         }
         text += &format!("\n{slow}");
-        text += if self.skipped.is_empty() { "Nothing was skipped.\n" } else { "Skipped:\n" };
+        text += if self.skipped.is_empty() { "Nothing was ignored.\n" } else { "Ignored:\n" };
         for skipped in &self.skipped {
             text += &format!("    {skipped}\n");
         }
@@ -147,7 +151,7 @@ mod tests {
 
     fn job(name: &str, status: Status, output: &str) -> Finished {
         let (name, output) = (name.to_owned(), output.to_owned());
-        Finished { name, status, output, log: "log".into() }
+        Finished { name, status, output, log: "log".into(), repeat: "again".to_owned() }
     }
 
     #[test]
@@ -155,7 +159,7 @@ mod tests {
         let mut report = Report::new(&[]);
         report.record(vec![
             job("plain", Status::Passed, "ok"),
-            job("xfs", Status::Passed, "test xfs ... skipped: mkfs.xfs is missing\nok"),
+            job("xfs", Status::Unavailable, "test xfs ... skipped: mkfs.xfs is missing\nok"),
             job("slow", Status::OutOfBudget, ""),
         ]);
         let summary = report.summary();
@@ -172,7 +176,10 @@ mod tests {
             Ok(())
         });
         let summary = report.summary();
-        assert!(summary.contains("left != right") && summary.contains("tests (FAILED)"));
+        assert!(
+            summary.contains("left != right\nfull output: log\nrepeat: again")
+                && summary.contains("tests (FAILED)")
+        );
         assert!(report.finish().is_err());
     }
 

@@ -20,7 +20,11 @@ pub(crate) fn sim(simulation: &str, seed: Option<u64>, runs: u64) -> Done {
         "integration",
         "--",
     ];
-    let args = [&[budget.as_str(), "cargo"], &simulation[..], &[&main, "--nocapture"]];
+    let args = [
+        &[budget.as_str(), "cargo"],
+        &simulation[..],
+        &[&main, "--include-ignored", "--nocapture"],
+    ];
     steps::run("env", &args.concat())
 }
 
@@ -29,7 +33,10 @@ pub(crate) fn sim(simulation: &str, seed: Option<u64>, runs: u64) -> Done {
 pub(crate) fn attack() -> Done {
     let cargo = ["test", "--release", "--quiet", "-p", "weir", "--test", "process", "--"];
     let modules = ["attacks::", "slices::", "overload::", "bad_input::"];
-    steps::run("cargo", &[&cargo[..], &modules, &["--nocapture", "--test-threads=1"]].concat())
+    steps::run(
+        "cargo",
+        &[&cargo[..], &modules, &["--include-ignored", "--nocapture", "--test-threads=1"]].concat(),
+    )
 }
 
 /// Runs the process-level tests that match `test`, with the environment variable `name` set to
@@ -37,6 +44,7 @@ pub(crate) fn attack() -> Done {
 pub(crate) fn long_process_test(test: &str, name: &str, budget: u64, seed: u64) -> Done {
     let (budget, seed) = (format!("{name}={budget}"), format!("WEIR_SEED={seed}"));
     let cargo = ["cargo", "test", "--release", "--quiet", "-p", "weir", "--test", "process"];
-    let args = [&[budget.as_str(), &seed], &cargo[..], &["--", test, "--nocapture"]];
+    let args =
+        [&[budget.as_str(), &seed], &cargo[..], &["--", test, "--include-ignored", "--nocapture"]];
     steps::run("env", &args.concat())
 }

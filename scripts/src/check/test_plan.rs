@@ -1,8 +1,11 @@
 //! Builds the workspace once, lists its tests, and turns them into jobs of one process per test.
+//!
+//! A test that `cargo test` ignores names the command that runs it: `#[ignore = "REASON: COMMAND"]`.
 
 use crate::check::jobs::Job;
 use crate::check::mutants;
 use crate::support::steps::top;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use testkit::Command;
@@ -39,18 +42,6 @@ const QUICK: [&str; 8] = [
     "reference",
     "transactions",
 ];
-/// The name of the unit test that runs `cargo xtask tidy` under plain `cargo test`. `cargo xtask
-/// check` leaves it out, because it runs tidy as a step of its own.
-const TIDY_TEST: &str = "check::tidy::tests::the_checkout_is_tidy";
-/// Exhaustive unit tests, which the quick check omits.
-const SLOW_UNIT_TESTS: [&str; 2] = [
-    "directories::crash_at_any_step_of_a_move_between_log_directories_loses_no_record",
-    "record_walk::tests::valid_records_match_their_batch_header",
-];
-/// Modules that compare latencies or memory, and therefore run without other work beside them.
-const TIMING_SENSITIVE: [&str; 4] = ["attacks", "memory_limit", "overload", "slices"];
-/// The package and the binary whose ignored tests are `Group::Exclusive`.
-const EXCLUSIVE: (&str, &str) = ("loadgen", "program");
 /// The number of additional seeds that each simulation runs in one batch. Each is below the
 /// simulation's default number of seeds; with at least the default, a simulation also asserts how
 /// often every kind of fault occurred.
@@ -67,6 +58,50 @@ const SEEDS: [(&str, u64); 10] = [
     ("consumers", 60),
 ];
 
+/// The arguments of cargo that build what `cargo test` builds, and the criterion benchmarks.
+const BUILD: [&str; 7] = [
+    "test",
+    "--no-run",
+    "--quiet",
+    "--tests",
+    "--bench",
+    "*",
+    "--message-format=json-render-diagnostics",
+];
+/// The reason of the tests that need processor time when their timers expire.
+const REAL_TIME: &str = "uses real time";
+
+/// The command that runs a test.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tier {
+    /// `cargo test`, which the gate runs too.
+    Plain,
+    /// The gate.
+    Gate,
+    /// The part `timing` of the long check.
+    Timing,
+    /// The part `loadgen` of the long check.
+    Loadgen,
+    /// Another command, which sets up a peer for the test.
+    Other,
+}
+
+impl Tier {
+    /// Reads the text of an `ignore` attribute. A test that no command runs is an error.
+    fn of_ignored(text: &str) -> Result<Self, String> {
+        match text.rsplit_once(": ").map(|(_, command)| command) {
+            Some("cargo xtask check") => Ok(Self::Gate),
+            Some("cargo xtask check --long --parts timing") => Ok(Self::Timing),
+            Some("cargo xtask check --long --parts loadgen") => Ok(Self::Loadgen),
+            Some("cargo xtask differential" | "docs/operations/object-store.md") => Ok(Self::Other),
+            _ => Err(format!(
+                "no check runs it, because it is ignored with {text:?}; write \
+                 #[ignore = \"REASON: cargo xtask check\"], or see docs/internals/checks.md"
+            )),
+        }
+    }
+}
+
 /// What a test mostly does, which decides how many tests run beside it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Group {
@@ -76,8 +111,8 @@ pub(crate) enum Group {
     Simulation,
     /// Tests that start real processes and mostly wait for them.
     Process,
-    /// Tests that start real processes and compare timings.
-    TimingSensitive,
+    /// Tests that use real timers or compare times. No simulation runs beside them.
+    RealTime,
     /// Tests that need the whole machine. The long check runs them one at a time.
     Exclusive,
 }
@@ -90,18 +125,19 @@ pub(crate) struct Test {
     name: String,
     executable: PathBuf,
     dir: PathBuf,
-    is_exclusive: bool,
+    pub(crate) tier: Tier,
+    uses_real_time: bool,
 }
 
 impl Test {
     pub(crate) fn group(&self) -> Group {
         match (self.package.as_str(), self.target.as_str()) {
             ("sim" | "sim_cluster", _) => Group::Simulation,
-            _ if self.is_exclusive => Group::Exclusive,
-            ("loadgen", "integration") if self.module() == "outputs" => Group::Process,
-            ("loadgen", "integration" | "program") => Group::TimingSensitive,
-            _ if self.is_in(&TIMING_SENSITIVE) => Group::TimingSensitive,
-            ("weir", "process" | "allocations") => Group::Process,
+            _ if self.tier == Tier::Loadgen => Group::Exclusive,
+            _ if self.tier == Tier::Timing || self.uses_real_time => Group::RealTime,
+            ("weir", "process" | "allocations") | ("loadgen", "integration" | "program") => {
+                Group::Process
+            }
             _ => Group::Unit,
         }
     }
@@ -114,8 +150,13 @@ impl Test {
         self.target == "process" && modules.contains(&self.module())
     }
 
+    /// Whether the gate runs the test, by itself or through `cargo test`.
+    fn is_in_gate(&self) -> bool {
+        matches!(self.tier, Tier::Plain | Tier::Gate)
+    }
+
     pub(crate) fn is_quick(&self) -> bool {
-        self.group() == Group::Unit && !SLOW_UNIT_TESTS.contains(&&*self.name) || self.is_in(&QUICK)
+        self.tier == Tier::Plain && (self.group() == Group::Unit || self.is_in(&QUICK))
     }
 
     pub(crate) fn is_fuzz(&self) -> bool {
@@ -140,12 +181,16 @@ impl Test {
 
     pub(crate) fn job(&self) -> Job {
         let name = format!("{}/{} {}", self.package, self.target, self.name);
-        let args: &[&str] = match self.group() {
-            Group::Exclusive => &["--exact", &self.name, "--nocapture", "--ignored"],
-            _ if self.name.is_empty() => &[],
-            _ => &["--exact", &self.name, "--nocapture"],
+        let (cargo, args) = match self.name.as_str() {
+            "" => (format!("cargo test --bench {}", self.target), Vec::new()),
+            test => {
+                ("cargo test --tests --".to_owned(), vec!["--include-ignored", "--exact", test])
+            }
         };
-        Job::new(name.trim_end(), &self.executable, args).in_dir(&self.dir)
+        let repeat = format!("{cargo} {}", args.join(" "));
+        let job =
+            Job::new(name.trim_end(), &self.executable, &[&args[..], &["--nocapture"]].concat());
+        job.in_dir(&self.dir).repeated_by(repeat.trim_end())
     }
 
     pub(crate) fn job_as_cluster_of_one(&self) -> Option<Job> {
@@ -156,13 +201,15 @@ impl Test {
 
 /// The first test of each of `modules`, and every `GATE_REPEATS_ONE_IN`th after it.
 fn sample<'t>(tests: &'t [Test], modules: &'t [&str]) -> impl Iterator<Item = &'t Test> {
-    let of = |module| tests.iter().filter(move |test| test.is_in(&[module]));
+    let of = |module| tests.iter().filter(move |test| test.is_in_gate() && test.is_in(&[module]));
     modules.iter().copied().flat_map(move |module| of(module).step_by(GATE_REPEATS_ONE_IN))
 }
 
 /// The tests that the default `cargo xtask check` runs a second time on the epoll back end.
 pub(crate) fn on_epoll_in_gate(tests: &[Test]) -> impl Iterator<Item = &Test> {
-    let is_of_runtime = |test: &&Test| (&*test.package, test.module()) == ("runtime", "runtime");
+    let is_of_runtime = |test: &&Test| {
+        test.is_in_gate() && (&*test.package, test.module()) == ("runtime", "runtime")
+    };
     sample(tests, &ON_EPOLL).chain(tests.iter().filter(is_of_runtime))
 }
 
@@ -191,13 +238,11 @@ pub(crate) fn seeds_per_batch() -> u64 {
     SEEDS.iter().map(|(_, runs)| runs).sum()
 }
 
-/// Builds every test binary and every program with one cargo command, and lists the tests. The
-/// `comparators` crate, which benchmarks other async runtimes, is left to clippy; the workspace has
-/// no doctests.
+/// Builds every test binary and every program of the default members with one cargo command, and
+/// lists the tests that a check can run.
 pub(crate) fn build() -> Result<Vec<Test>, String> {
     let output = Command::new("cargo")
-        .args(["test", "--no-run", "--quiet", "--workspace", "--exclude", "comparators"])
-        .args(["--tests", "--message-format", "json-render-diagnostics"])
+        .args(BUILD)
         .current_dir(top())
         .stdin(Stdio::null())
         .stderr(Stdio::inherit())
@@ -222,56 +267,80 @@ pub(crate) fn build() -> Result<Vec<Test>, String> {
         let is_bench = message["target"]["kind"][0] == "bench";
         let package = dir.file_name().unwrap_or_default().to_string_lossy();
         let names = match is_bench {
-            true => vec![(String::new(), false)],
+            true => {
+                BTreeMap::from([(String::new(), Some("cargo bench: cargo xtask check".into()))])
+            }
             false => names_in(executable, dir)?,
         };
-        let runs =
-            |(_, is_ignored): &(String, bool)| !is_ignored || (&*package, target) == EXCLUSIVE;
-        tests.extend(names.into_iter().filter(runs).map(|(name, is_exclusive)| Test {
-            is_exclusive,
-            package: package.to_string(),
-            target: target.to_owned(),
-            name,
-            executable: executable.into(),
-            dir: dir.to_owned(),
-        }));
+        for (name, ignored) in names {
+            let tier = ignored.as_deref().map_or(Ok(Tier::Plain), Tier::of_ignored);
+            tests.push(Test {
+                tier: tier.map_err(|why| format!("{package}/{target} {name}: {why}"))?,
+                uses_real_time: ignored.is_some_and(|text| text.starts_with(REAL_TIME)),
+                package: package.to_string(),
+                target: target.to_owned(),
+                name,
+                executable: executable.into(),
+                dir: dir.to_owned(),
+            });
+        }
     }
-    tests.retain(|test| test.name != TIDY_TEST);
+    tests.retain(|test| test.tier != Tier::Other);
     tests.sort_by_key(|test| (test.package.clone(), test.target.clone()));
-    if let Some(name) =
-        SLOW_UNIT_TESTS.iter().find(|name| tests.iter().all(|test| test.name != **name))
-    {
-        return Err(format!("the test plan names {name}, which does not exist"));
-    }
-    let modules = [&ON_EPOLL[..], &AS_CLUSTER_OF_ONE, &QUICK, &TIMING_SENSITIVE].concat();
+    let modules = [&ON_EPOLL[..], &AS_CLUSTER_OF_ONE, &QUICK].concat();
     match modules.iter().find(|module| !tests.iter().any(|test| test.is_in(&[module]))) {
         Some(module) => Err(format!("the test plan names {module}, which has no tests")),
         None => Ok(tests),
     }
 }
 
-/// The name of each test in a binary, and whether it is ignored.
-fn names_in(executable: &str, dir: &Path) -> Result<Vec<(String, bool)>, String> {
-    let ignored = list(executable, dir, &["--ignored"])?;
-    let marked = |name: String| (name.clone(), ignored.contains(&name));
-    Ok(list(executable, dir, &[])?.into_iter().map(marked).collect())
+/// The name of each test in a binary and, if it is ignored, the text of its attribute.
+fn names_in(executable: &str, dir: &Path) -> Result<BTreeMap<String, Option<String>>, String> {
+    let run = |args: &[&str]| {
+        let output = Command::new(executable).args(args).current_dir(dir).output();
+        let output = output.map_err(|error| format!("{executable}: {error}"))?;
+        if !output.status.success() {
+            let reported = String::from_utf8_lossy(&output.stderr);
+            return Err(format!(
+                "{executable} cannot list its tests: {}\n{reported}",
+                output.status
+            ));
+        }
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    };
+    let listed = |text: &str| -> Vec<String> {
+        text.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect()
+    };
+    let mut names: BTreeMap<_, _> =
+        listed(&run(&["--list"])?).into_iter().map(|name| (name, None)).collect();
+    let ignored = listed(&run(&["--list", "--ignored"])?);
+    if !ignored.is_empty() {
+        // The test harness prints the text only when it passes over the test in a run.
+        let args =
+            ["--exact", "--format=pretty"].into_iter().chain(ignored.iter().map(String::as_str));
+        let report = run(&args.collect::<Vec<_>>())?;
+        names.extend(ignored.iter().map(|name| (name.clone(), Some(ignore_text(&report, name)))));
+    }
+    Ok(names)
 }
 
-fn list(executable: &str, dir: &Path, flags: &[&str]) -> Result<Vec<String>, String> {
-    let mut command = Command::new(executable);
-    command.args(["--list", "--format", "terse"]).args(flags).current_dir(dir);
-    let output = command.output().map_err(|error| format!("{executable}: {error}"))?;
-    if !output.status.success() {
-        let reported = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("{executable} cannot list its tests: {}\n{reported}", output.status));
-    }
-    let name = |line: &str| line.strip_suffix(": test").map(str::to_owned);
-    Ok(String::from_utf8_lossy(&output.stdout).lines().filter_map(name).collect())
+fn ignore_text(report: &str, test: &str) -> String {
+    let own = report.lines().find(|line| line.starts_with(&format!("test {test} ")));
+    own.and_then(|line| line.split_once("... ignored, ")).unwrap_or_default().1.to_owned()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ignored_test_must_name_a_command_that_runs_it() {
+        let report = "test a::b ... ignored\ntest a::bc ... ignored, slow: cargo xtask check\n\
+                      test d ... ignored, slow: cargo xtask check --long\ntest e ... ignored, flaky";
+        let tier = |test| Tier::of_ignored(&ignore_text(report, test));
+        assert_eq!(tier("a::bc"), Ok(Tier::Gate));
+        assert!(["a::b", "d", "e"].into_iter().all(|test| tier(test).is_err()));
+    }
 
     #[test]
     fn every_simulation_is_listed_in_the_table_of_additional_seed_counts() {

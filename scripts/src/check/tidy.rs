@@ -3,7 +3,7 @@
 use crate::bench::regressions;
 use crate::check::mutants;
 use crate::check::structure;
-use crate::check::{documents, shared_build, vocabulary};
+use crate::check::{documents, failed_seeds, shared_build, vocabulary};
 use crate::support::steps::{Done, rust_files, top};
 use std::fs;
 
@@ -174,6 +174,7 @@ pub(crate) fn run() -> Done {
     complaints.extend(structure::complaints(MAY_USE.iter().map(|(package, _)| *package))?);
     complaints.extend(complaints_of_pages()?);
     complaints.extend(shared_build::complaints()?);
+    complaints.extend(failed_seeds::complaints()?);
     complaints.extend(mutants::stale()?);
     complaints.extend(documents::stale_results());
     complaints.extend(regressions::stale()?);
@@ -253,11 +254,6 @@ fn complaints_of(name: &str, text: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_checkout_is_tidy() {
-        run().unwrap();
-    }
 
     #[test]
     fn tidy_reports_forbidden_dependency_missing_header_long_file_and_unsafe_block() {

@@ -175,7 +175,7 @@ fn https_conforms_and_verifies_the_certificate() {
 }
 
 #[test]
-#[ignore = "needs a store, whose settings are in WEIR_TEST_STORE; see docs/operations/object-store.md"]
+#[ignore = "needs a store, whose settings are in WEIR_TEST_STORE: docs/operations/object-store.md"]
 fn a_real_store_conforms() {
     let settings = std::env::var("WEIR_TEST_STORE").expect("WEIR_TEST_STORE is set");
     on_host(async {

@@ -156,6 +156,7 @@ fn a_dropped_write_never_lands_in_the_file_that_reuses_its_descriptor() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn a_socket_that_moved_to_another_event_loop_stops_waking_the_first_and_can_move_back() {
     let [first, second] = [(); 2].map(|()| Runtime::new(Io::Epoll).unwrap());
     let (socket, mut peer) = run(&first, pair());

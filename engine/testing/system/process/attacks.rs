@@ -64,6 +64,7 @@ fn assert_closed_after(mut client: Client, frame: &[u8]) {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn repeated_resource_in_request_is_described_once() {
     let broker = start_broker(&["--weir.shards", "1"]);
     let mut client = broker.client();
@@ -95,6 +96,7 @@ fn repeated_resource_in_request_is_described_once() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn large_non_produce_frame_is_rejected_before_it_is_received() {
     let broker = start_broker(&[]);
     let before = resident(&broker);
@@ -116,6 +118,7 @@ fn large_non_produce_frame_is_rejected_before_it_is_received() {
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn cpu_time_is_not_quadratic_in_request_size() {
     let broker = start_broker(&["--weir.shards", "1"]);
     let mut client = broker.client();
@@ -175,6 +178,7 @@ fn long_fetch(client: &mut Client, partitions: usize, max_wait_ms: i32) -> Vec<u
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn parked_fetches_do_not_block_other_clients() {
     let broker = start_broker(&["--weir.shards", "2", "--queued.max.request.bytes", "16777216"]);
     broker.client().create("t", 1);
@@ -199,6 +203,7 @@ fn parked_fetches_do_not_block_other_clients() {
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn slow_senders_do_not_starve_others_of_request_memory() {
     let broker = start_broker(&["--weir.shards", "1", "--queued.max.request.bytes", "16777216"]);
     broker.client().create("t", 1);
@@ -237,6 +242,7 @@ fn slow_senders_do_not_starve_others_of_request_memory() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn unread_stderr_pipe_does_not_block_broker() {
     let broker = small_broker(&[]);
     let (mut child, address) =
@@ -266,6 +272,7 @@ fn unread_stderr_pipe_does_not_block_broker() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn idle_connections_and_those_over_per_ip_limit_are_closed() {
     let broker = start_broker(&[
         "--weir.shards",
@@ -304,6 +311,7 @@ fn bomb() -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn decompressed_size_is_limited_per_produce_request() {
     let broker = start_broker(&["--weir.shards", "1"]);
     let mut client = broker.client();
@@ -343,6 +351,7 @@ fn decompressed_size_is_limited_per_produce_request() {
 /// A group's total member metadata is limited, because it is stored in one record and sent to the
 /// group leader in one response.
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn join_group_fails_when_member_metadata_exceeds_group_limit() {
     let broker = start_broker(&["--weir.shards", "1", "--group.initial.rebalance.delay.ms", "0"]);
     let join = |member: &str, bytes: usize| JoinGroupRequest {
@@ -374,6 +383,7 @@ fn join_group_fails_when_member_metadata_exceeds_group_limit() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn long_topic_or_group_name_in_a_request_is_not_copied_in_memory_for_each_partition() {
     let broker = start_broker(&["--weir.shards", "1"]);
     let mut client = broker.client();
@@ -430,6 +440,7 @@ fn long_topic_or_group_name_in_a_request_is_not_copied_in_memory_for_each_partit
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn produces_behind_parked_fetch_do_not_exhaust_request_memory() {
     let broker = start_broker(&["--weir.shards", "1", "--queued.max.request.bytes", "16777216"]);
     broker.client().create("t", 1);
@@ -485,6 +496,7 @@ fn check_responsive_during(what: &str, broker: &Broker, work: impl FnOnce()) -> 
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn broker_stays_responsive_while_creating_and_deleting_many_partitions() {
     let broker = start_broker(&["--weir.shards", "1"]);
     let mut client = broker.client();
@@ -513,6 +525,7 @@ fn send_without_reading(broker: &Broker, requests: usize) -> Client {
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn clients_that_do_not_read_do_not_block_responses_to_others() {
     let args = ["--weir.shards", "1", "--weir.queued.max.answer.bytes", "8388608"];
     let broker = start_broker(&args);
@@ -539,6 +552,7 @@ fn clients_that_do_not_read_do_not_block_responses_to_others() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn produces_behind_unread_responses_do_not_exhaust_request_memory() {
     let broker = start_broker(&["--weir.shards", "1", "--queued.max.request.bytes", "8388608"]);
     let mut client = broker.client();
@@ -569,6 +583,7 @@ fn produces_behind_unread_responses_do_not_exhaust_request_memory() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn metadata_requests_behind_parked_fetch_do_not_block_other_clients() {
     let broker = start_broker(&["--weir.shards", "1"]);
     let mut client = broker.client();
@@ -608,6 +623,7 @@ fn pipeline_behind_parked_fetch(
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn small_requests_behind_parked_fetch_do_not_block_other_clients() {
     let broker = start_broker(&["--weir.shards", "1", "--queued.max.request.bytes", "16777216"]);
     broker.client().create("t", 1);
@@ -622,6 +638,7 @@ fn small_requests_behind_parked_fetch_do_not_block_other_clients() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn responses_behind_parked_fetch_do_not_exhaust_response_memory() {
     let args = ["--weir.shards", "1", "--weir.queued.max.answer.bytes", "8388608"];
     let broker = start_broker(&args);
@@ -642,6 +659,7 @@ fn responses_behind_parked_fetch_do_not_exhaust_response_memory() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn disconnect_frees_connection_slot_despite_parked_fetch() {
     let broker = start_broker(&["--weir.shards", "1", "--max.connections", "40"]);
     broker.client().create("t", 1);
@@ -659,6 +677,7 @@ fn disconnect_frees_connection_slot_despite_parked_fetch() {
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn slow_reader_is_not_disconnected_under_response_memory_pressure() {
     let args = ["--weir.shards", "1", "--weir.queued.max.answer.bytes", "16777216"];
     let broker = start_broker(&args);

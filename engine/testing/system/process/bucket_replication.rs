@@ -29,6 +29,7 @@ fn setting_is_rejected_by_name_without_a_store_or_racks() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn busy_topic_uses_the_bucket_and_falls_back_while_the_store_hangs() {
     let store = FakeThread::start();
     let cluster =

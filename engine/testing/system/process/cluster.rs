@@ -310,6 +310,7 @@ fn foreign_metadata_log_fails_startup_and_keeps_local_topics() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn sole_replica_on_new_disk_leads_only_after_unclean_election() {
     let mut cluster = new_cluster(&[]);
     spawn_through(&mut cluster, 0, 0);

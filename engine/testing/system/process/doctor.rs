@@ -140,6 +140,7 @@ fn doctor_names_seccomp_as_the_cause_when_io_uring_is_denied() {
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn doctor_fails_within_five_seconds_when_the_broker_and_the_config_file_hang() {
     let (dir, silent) = (temporary(), TcpListener::bind("127.0.0.1:0").unwrap());
     let (pipe, address) = (dir.path().join("pipe"), silent.local_addr().unwrap().to_string());

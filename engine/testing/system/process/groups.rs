@@ -236,6 +236,7 @@ fn second_member_joins_and_leads_after_first_leaves() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn member_without_heartbeats_is_removed_after_session_timeout() {
     let args = [&NO_DELAY[..], &["--group.min.session.timeout.ms", "100"]].concat();
     let broker = start_broker(&args);
@@ -353,6 +354,7 @@ fn offsets_topic_is_readable_but_not_writable_by_clients() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn offsets_topic_is_compacted_as_it_grows() {
     let args = ["--offsets.topic.num.partitions", "1", "--log.cleaner.backoff.ms", "100"];
     let mut broker = start_broker(&args);

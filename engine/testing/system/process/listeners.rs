@@ -217,6 +217,7 @@ fn shards_advertised_as_brokers_own_the_partitions_they_lead() {
 }
 
 #[test]
+#[ignore = "listens on every interface: cargo xtask check"]
 fn a_wildcard_listener_advertises_the_host_name() {
     let host = runtime::process::host_name().unwrap();
     for advertised in ["", "0.0.0.0:0", "PLAINTEXT://:0"] {

@@ -47,6 +47,7 @@ fn free_on(address: &str) -> String {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn metrics_report_latency_of_every_request_stage() {
     let free = free_on("127.0.0.2");
     let broker = start_broker(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
@@ -226,6 +227,7 @@ fn fetch_next(client: &mut Client, offsets: &mut [i64; 4], partition_max_bytes: 
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn fetch_linger_delays_only_a_consumer_that_keeps_up_with_busy_partitions() {
     let free = free_on("127.0.0.13");
     let broker = start_broker(&[

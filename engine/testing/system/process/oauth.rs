@@ -110,6 +110,7 @@ fn invalid_tokens_get_kafkas_error_and_never_appear_in_any_output() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn a_session_ends_with_its_token_unless_the_same_user_reauthenticates() {
     let (dir, provider) = (temporary(), Provider::start());
     let broker = start(dir.path(), &format!("{}/keys", provider.url), "");
@@ -275,6 +276,7 @@ fn doctor_reports_an_unusable_key_set() {
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn a_shadow_keeps_its_connection_while_its_tokens_expire() {
     // On a stalled machine, a session can expire just before a fetch arrives.
     retry_up_to_three_times(|_| {

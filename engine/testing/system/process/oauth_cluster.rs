@@ -50,6 +50,7 @@ fn start_cluster(dir: &Path, provider: &Provider, ports: &[[u16; 2]]) -> Vec<Bro
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn cluster_survives_oauth_token_expiry_key_rotation_and_a_provider_outage() {
     let (dir, provider) = (temporary(), Provider::start());
     provider.state().lifetime_s = 3.0;

@@ -130,6 +130,7 @@ fn assert_responses_intact(stuck: &mut [Client]) {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn memory_of_unread_responses_from_disk_is_bounded() {
     let broker = start();
     let mut stuck: Vec<Client> = (0..connections()).map(|_| broker.client()).collect();
@@ -143,6 +144,7 @@ fn memory_of_unread_responses_from_disk_is_bounded() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn memory_of_unread_responses_from_tail_cache_is_bounded() {
     let broker = start();
     let mut producer = broker.client();
@@ -160,6 +162,7 @@ fn memory_of_unread_responses_from_tail_cache_is_bounded() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn idle_connection_releases_its_buffer_and_stays_usable() {
     const CLIENTS: usize = 100;
     let broker = start();
@@ -213,6 +216,7 @@ fn incomplete_large_request() -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn stalled_large_request_times_out_despite_periodic_idle_checks() {
     let broker = start();
     let mut client = broker.client();
@@ -240,6 +244,7 @@ fn assert_serves_large_request(broker: &Broker) {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn incomplete_large_requests_are_bounded_and_do_not_block_small_ones() {
     let broker = start();
     let mut stuck: Vec<Client> = (0..connections()).map(|_| broker.client()).collect();
@@ -256,6 +261,7 @@ fn incomplete_large_requests_are_bounded_and_do_not_block_small_ones() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn many_small_disk_reads_do_not_retain_surrounding_data() {
     let mut broker = start_broker(&[]);
     let mut client = broker.client();

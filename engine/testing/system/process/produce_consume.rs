@@ -132,6 +132,7 @@ fn produce_command_reports_rejected_input_lines_and_writes_the_others() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn produce_command_sends_each_line_at_once_and_reports_unacknowledged_lines() {
     let mut broker = start_broker(&[]);
     let mut producer = Running::start(&broker.address, "produce created --timeout 3s");

@@ -298,6 +298,7 @@ fn the_members_of_a_share_group_acquire_only_what_their_common_quota_has_left() 
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn idle_throttled_connection_is_closed_and_similar_client_ids_get_distinct_metrics() {
     let dir = temporary();
     let flags = [&SLOW_WINDOWS[..], &["--connections.max.idle.ms=1500"]].concat();

@@ -84,6 +84,7 @@ fn consume_until(mut client: Client, is_done: &AtomicBool) {
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn a_saturating_load_spreads_over_all_shards_without_an_error_a_reordering_or_a_loss() {
     let metrics = free_address();
     let shards = ["--weir.shards", "4", "--weir.shards.active.min", "1"];
@@ -118,6 +119,7 @@ fn a_saturating_load_spreads_over_all_shards_without_an_error_a_reordering_or_a_
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn partitions_move_between_shards_despite_slow_requests_and_an_offline_partition() {
     let metrics = free_address();
     let shards = ["--weir.shards", "4", "--weir.shards.active.min", "1"];
@@ -166,6 +168,7 @@ fn partitions_move_between_shards_despite_slow_requests_and_an_offline_partition
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn large_waiting_fetch_requests_stay_within_the_request_memory_limits() {
     const FETCHES: usize = 100;
     let metrics = free_address();

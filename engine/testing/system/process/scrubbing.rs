@@ -128,6 +128,7 @@ fn scrubber_repairs_a_corrupt_local_segment_from_the_object_store() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn scrub_pass_resumes_where_it_stopped_after_a_broker_restart() {
     let mut broker = TieredBroker::start(|_| "weir.scrub.interval.ms=0".to_owned());
     broker.create("t", "segment.bytes=8192").unwrap();

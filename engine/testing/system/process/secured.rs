@@ -215,6 +215,7 @@ fn cluster_nodes_authenticate_each_other_with_tls_and_sasl() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn slow_tls_handshake_succeeds_and_bytes_after_close_notify_block_nothing() {
     let dir = temporary();
     certificates(dir.path());

@@ -190,6 +190,7 @@ fn shadow_ignores_different_cluster_at_source_address() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn shadow_lag_is_nonzero_while_mirroring_is_impaired() {
     const TOPIC: i8 = 2;
     const DENY: i8 = 2;

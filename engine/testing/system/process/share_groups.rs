@@ -76,6 +76,7 @@ fn records_of_disconnected_member_are_redelivered() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn locks_expire_unless_renewed_and_delivery_limit_applies() {
     let broker = broker_with_ten_records(&["--group.share.record.lock.duration.ms", "3000"]);
     let mut client = broker.client();

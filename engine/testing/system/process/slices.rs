@@ -91,6 +91,7 @@ fn assert_no_long_turn(metrics: &str, what: &str, mut work: impl FnMut(usize)) {
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn expensive_requests_do_not_monopolize_shard() {
     let metrics = free_address();
     let broker = start_broker(&[
@@ -175,6 +176,7 @@ fn names(count: usize) -> impl Iterator<Item = String> {
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn requests_with_many_entries_are_time_sliced() {
     let metrics = free_address();
     let args = ["--weir.metrics.listen", &metrics, "--weir.shards", "2"];
@@ -266,6 +268,7 @@ fn requests_with_many_entries_are_time_sliced() {
 /// Requests that name only unknown topics touch no partition, so their handlers never wait and must
 /// yield to the event loop explicitly.
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn requests_for_many_unknown_topics_are_time_sliced() {
     fn ask<Q: Message, A: Message>(client: &mut Client, metrics: &str, request: &Q, version: i16) {
         let name = Q::KEY.api().name;
@@ -315,6 +318,7 @@ fn requests_for_many_unknown_topics_are_time_sliced() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn small_batch_does_not_overtake_slow_batch_on_same_connection() {
     let broker = start_broker(&["--weir.shards", "2", "--message.max.bytes", "20000000"]);
     let mut client = broker.client();
@@ -346,6 +350,7 @@ fn small_batch_does_not_overtake_slow_batch_on_same_connection() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn acks_0_batches_are_stored_after_client_disconnects() {
     let broker = start_broker(&["--weir.shards", "2", "--message.max.bytes", "20000000"]);
     let mut client = broker.client();
@@ -392,6 +397,7 @@ fn nearly_a_request(random: &mut Random) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn random_bodies_to_any_api_use_little_time_and_memory() {
     let metrics = free_address();
     let broker = start_broker(&["--weir.shards", "1", "--weir.metrics.listen", &metrics]);

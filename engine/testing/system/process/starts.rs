@@ -123,6 +123,7 @@ fn partition_in_missing_log_dir_stays_offline_when_topics_change() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn partition_with_corrupt_journal_entry_is_not_overwritten() {
     let place = temporary();
     let (data, dirs) = (place.path().join("d"), log_dirs(&place, &["d"]));

@@ -26,6 +26,9 @@ pub use ports::{free_address, free_port};
 pub use process::Process;
 pub use temp_dir::TempDir;
 
+/// The start of the panic message of [`unavailable`].
+pub const UNAVAILABLE: &str = "this machine cannot run the test";
+
 /// Ends a test that lacks a tool or a privilege, so that it is never reported as passed.
 ///
 /// `cargo xtask check` recognizes the printed line, and reports the test as ignored.
@@ -35,5 +38,5 @@ pub use temp_dir::TempDir;
 #[track_caller]
 pub fn unavailable(reason: impl std::fmt::Display) -> ! {
     println!("skipped: {reason}");
-    panic!("{reason}");
+    panic!("{UNAVAILABLE}: {reason}");
 }

@@ -5,6 +5,7 @@ use sim_cluster::{Outcome, run};
 use testkit::seeds::run_seeds;
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn cluster_guarantees_hold() {
     let (total, enough) = run_seeds("cluster", 40, run, Outcome::add);
     if enough {

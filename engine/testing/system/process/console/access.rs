@@ -16,6 +16,7 @@ fn status(console: &Console, path: &str, headers: &str) -> u16 {
 }
 
 #[test]
+#[ignore = "listens on every interface: cargo xtask check"]
 fn console_beyond_loopback_generates_a_token_and_serves_only_requests_that_have_it() {
     let (port, bootstrap) = (free_port(), free_address());
     let args = ["ui", "--listen", &format!("0.0.0.0:{port}"), "-b", &bootstrap];
