@@ -20,6 +20,18 @@ pub fn count() -> u64 {
 thread_local! {
     /// The bytes that this thread has allocated and not freed, and the peak of that number.
     static HELD: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
+    static COUNT_OF_THREAD: Cell<u64> = const { Cell::new(0) };
+}
+
+/// The number of allocations by this thread so far. Other tests of the process do not change it.
+#[must_use]
+pub fn count_of_thread() -> u64 {
+    COUNT_OF_THREAD.get()
+}
+
+fn record_allocation() {
+    COUNT.fetch_add(1, Ordering::Relaxed);
+    let _ = COUNT_OF_THREAD.try_with(|count| count.set(count.get() + 1));
 }
 
 /// Runs `work`. Also returns the peak heap usage of this thread above its usage before the call.
@@ -43,14 +55,14 @@ fn record_usage(bytes: isize) {
 // `GlobalAlloc`.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        COUNT.fetch_add(1, Ordering::Relaxed);
+        record_allocation();
         record_usage(layout.size() as isize);
         // SAFETY: the caller upholds the contract of `alloc`, which is the same for `System`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        COUNT.fetch_add(1, Ordering::Relaxed);
+        record_allocation();
         record_usage(layout.size() as isize);
         // SAFETY: the caller upholds the contract of `alloc_zeroed`, which is the same for
         // `System`.
@@ -58,7 +70,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 
     unsafe fn realloc(&self, start: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        COUNT.fetch_add(1, Ordering::Relaxed);
+        record_allocation();
         // Both the old and the new block exist while the bytes are moved.
         record_usage(bytes as isize);
         record_usage(-(layout.size() as isize));

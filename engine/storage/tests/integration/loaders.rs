@@ -33,14 +33,14 @@ fn random_file_with_a_valid_checksum_is_decoded_or_rejected_without_panic() {
         file.extend_from_slice(&bytes);
         let crc = crc32c::checksum(&file);
         file.extend_from_slice(&crc.to_be_bytes());
-        let before = runtime::allocations::count();
+        let before = runtime::allocations::count_of_thread();
         let ok = [
             Superblock::decode(&file).is_ok(),
             Catalog::decode(&file).is_some(),
             SegmentIndex::decode(&file, random.next_u64()).is_some(),
             LeaderEpochs::decode(&file).is_some(),
         ];
-        let allocations = runtime::allocations::count() - before;
+        let allocations = runtime::allocations::count_of_thread() - before;
         assert!(allocations <= 16 + file.len() as u64, "{allocations} for {} bytes", file.len());
         if ok.contains(&true) { read += 1 } else { refused += 1 }
     }
