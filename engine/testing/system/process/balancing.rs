@@ -14,6 +14,7 @@ fn replicas(at: &str, topic: &str) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn balance_shows_and_moves_the_large_replica_and_keeps_foreign_throttles() {
     let cluster = three_nodes(&[]);
     let at = &cluster.nodes[0].address;
@@ -56,6 +57,7 @@ fn balance_shows_and_moves_the_large_replica_and_keeps_foreign_throttles() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn internal_topics_lose_replicas_only_on_request_and_a_watcher_drains_a_cordoned_broker() {
     let cluster = three_nodes(&["--offsets.topic.num.partitions=3"]);
     let at = &cluster.nodes[0].address;
@@ -77,6 +79,7 @@ fn internal_topics_lose_replicas_only_on_request_and_a_watcher_drains_a_cordoned
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn watcher_cancels_its_own_move_to_a_cordoned_broker_and_leaves_no_rate_behind() {
     let cluster = three_nodes(&["--offsets.topic.num.partitions=1"]);
     let at = &cluster.nodes[0].address;
@@ -100,6 +103,7 @@ fn watcher_cancels_its_own_move_to_a_cordoned_broker_and_leaves_no_rate_behind()
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn produce_that_waits_while_its_topic_is_deleted_gets_no_storage_error() {
     let cluster = three_nodes(&["--broker.session.timeout.ms=60000"]);
     let at = &cluster.bootstrap_servers();

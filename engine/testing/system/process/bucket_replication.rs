@@ -17,6 +17,7 @@ fn start(store: &FakeThread, more: &[&str]) -> Cluster {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn setting_is_rejected_by_name_without_a_store_or_racks() {
     let (store, alone) = (FakeThread::start(), start_broker(&[]));
     let why = failure(&alone.address, &format!("topic create u -c {ON}"), "");

@@ -18,6 +18,7 @@ pub(crate) fn health(address: &str) -> (Option<i32>, String) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_standalone_broker_is_healthy() {
     let broker = start_broker(&[]);
     let (code, checks) = health(&broker.address);
@@ -27,6 +28,7 @@ fn a_standalone_broker_is_healthy() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn records_survive_a_failover_and_health_names_each_fault() {
     let mut cluster = three_nodes(&[]);
     let brokers: Vec<_> = cluster.nodes.iter().map(|node| node.address.clone()).collect();
@@ -73,6 +75,7 @@ fn records_survive_a_failover_and_health_names_each_fault() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn group_lag_counts_partitions_without_an_offset_or_a_consumer() {
     let broker = start_broker(&[]);
     text(&broker.address, "topic create t -p 3", "");
@@ -86,6 +89,7 @@ fn group_lag_counts_partitions_without_an_offset_or_a_consumer() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_slow_reassignment_shows_progress_and_is_not_unhealthy() {
     let cluster = three_nodes(&[]);
     let at = &cluster.nodes[0].address;
@@ -106,6 +110,7 @@ fn a_slow_reassignment_shows_progress_and_is_not_unhealthy() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn insyncz_fails_while_a_restarted_broker_is_ready_but_outside_the_isr() {
     let mut cluster = three_nodes(&[]);
     let at = cluster.nodes[0].address.clone();

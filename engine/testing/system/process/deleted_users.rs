@@ -98,6 +98,7 @@ fn is_closed(client: &Client) -> bool {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn deleting_a_credential_closes_exactly_its_connections() {
     for mode in [&[][..], &["--process.roles=broker,controller"]] {
         let (_broker, mut admin, sasl) = start(mode);
@@ -120,6 +121,7 @@ fn deleting_a_credential_closes_exactly_its_connections() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn connections_of_a_deleted_user_stay_open_as_in_kafka_when_closing_is_disabled() {
     let (_broker, mut admin, sasl) = start(&["--weir.close.connections.of.deleted.users=false"]);
     let mut client = authenticated(&sasl, "b", Hash::Sha256);
@@ -128,6 +130,7 @@ fn connections_of_a_deleted_user_stay_open_as_in_kafka_when_closing_is_disabled(
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn password_change_closes_no_connection_even_as_the_first_change_after_a_restart() {
     let (mut broker, _, sasl) = start(&[]);
     broker.kill_and_restart();

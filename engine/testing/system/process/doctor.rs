@@ -55,6 +55,7 @@ fn snapshot(dir: &Path) -> String {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn doctor_passes_a_new_a_running_and_a_stopped_node_without_changing_files() {
     let dir = temporary();
     let data = dir.path().join("data");
@@ -76,6 +77,7 @@ fn doctor_passes_a_new_a_running_and_a_stopped_node_without_changing_files() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn doctor_tests_the_object_store_and_leaves_no_object_behind() {
     let (fake, dir) = (FakeThread::start(), temporary());
     let flags = fake.settings("tests").into_iter().map(|(name, value)| format!("--{name}={value}"));
@@ -93,6 +95,7 @@ fn doctor_tests_the_object_store_and_leaves_no_object_behind() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn doctor_reports_each_misconfiguration_with_a_remedy() {
     let dir = temporary();
     let at = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
@@ -129,6 +132,7 @@ fn doctor_reports_each_misconfiguration_with_a_remedy() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn doctor_names_seccomp_as_the_cause_when_io_uring_is_denied() {
     let dir = temporary();
     for filter in [Filter::Docker, Filter::Systemd] {
@@ -159,6 +163,7 @@ fn doctor_fails_within_five_seconds_when_the_broker_and_the_config_file_hang() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn doctor_reports_settings_that_differ_between_brokers_and_a_broker_that_hangs() {
     let controller = free_address();
     let listeners = format!("127.0.0.1:0,CONTROLLER://{controller}");
@@ -194,6 +199,7 @@ fn unpack(bundle: &str) -> BTreeMap<String, String> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn doctor_support_bundle_has_the_report_settings_and_metrics_but_no_secret() {
     let dir = temporary();
     let at = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
@@ -244,6 +250,7 @@ fn doctor_support_bundle_has_the_report_settings_and_metrics_but_no_secret() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn doctor_without_settings_checks_the_node_that_runs_in_its_directory() {
     let dir = temporary();
     let node = serve(Path::new("relative"), &["--from-env"]).current_dir(dir.path());

@@ -24,6 +24,7 @@ fn cluster_id(broker: &Broker) -> String {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn env_variables_need_from_env_and_override_the_config_file_but_not_flags() {
     let dir = temporary();
     let file = dir.path().join("server.properties");
@@ -47,6 +48,7 @@ fn env_variables_need_from_env_and_override_the_config_file_but_not_flags() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn cluster_id_variable_sets_a_new_clusters_id_and_rejects_another_clusters_data() {
     let (dir, port) = (temporary(), free_port());
     let listeners = format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}");
@@ -67,6 +69,7 @@ fn cluster_id_variable_sets_a_new_clusters_id_and_rejects_another_clusters_data(
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_broker_with_topics_keeps_its_random_cluster_id() {
     let dir = temporary();
     let mut broker = serve(dir.path(), &[]).start();
@@ -79,6 +82,7 @@ fn a_broker_with_topics_keeps_its_random_cluster_id() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn systemd_is_notified_once_the_broker_serves() {
     let dir = temporary();
     let path = dir.path().join("notify");
@@ -91,6 +95,7 @@ fn systemd_is_notified_once_the_broker_serves() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_broker_and_a_controller_refuse_a_quorum_with_another_cluster_id() {
     let (dir, address) = (temporary(), free_address());
     let listeners = format!("listeners=CONTROLLER://{address}");

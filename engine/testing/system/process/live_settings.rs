@@ -68,6 +68,7 @@ fn waits(client: &Client) -> bool {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn connection_limits_change_at_run_time_and_survive_a_restart() {
     for mode in MODES {
         let mut broker = start_broker(mode);
@@ -93,6 +94,7 @@ fn connection_limits_change_at_run_time_and_survive_a_restart() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn weir_log_level_survives_a_restart_but_a_root_logger_change_does_not() {
     for mode in MODES {
         let mut broker = start_broker(&[mode, &["--weir.log.level", "WARN"]].concat());
@@ -131,6 +133,7 @@ fn weir_log_level_survives_a_restart_but_a_root_logger_change_does_not() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn changing_the_log_level_at_run_time_takes_effect_in_the_broker_log() {
     let dir = temporary();
     let mut broker = serve(dir.path(), &["--weir.log.level", "error"]).start();
@@ -140,6 +143,7 @@ fn changing_the_log_level_at_run_time_takes_effect_in_the_broker_log() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn changing_the_root_logger_needs_alter_configs_on_the_cluster() {
     let broker = start_broker(&["--authorizer.class.name", "StandardAuthorizer"]);
     let errors = alter(&mut broker.client(), vec![change(LOGGER, "1", "root", Some("ERROR"))]);
@@ -147,6 +151,7 @@ fn changing_the_root_logger_needs_alter_configs_on_the_cluster() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn settings_that_are_dynamic_in_kafka_are_stored_unless_a_file_would_be_refused() {
     for mode in MODES {
         let mut broker = start_broker(mode);
@@ -174,6 +179,7 @@ fn settings_that_are_dynamic_in_kafka_are_stored_unless_a_file_would_be_refused(
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn dynamic_limit_of_a_listener_holds_new_connections_back() {
     let broker = start_broker(&[]);
     let (mut admin, name) = (broker.client(), "listener.name.plaintext.max.connections");
@@ -185,6 +191,7 @@ fn dynamic_limit_of_a_listener_holds_new_connections_back() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn dynamic_plain_users_replace_those_of_the_file() {
     let port = free_port();
     let broker = start_broker(&[

@@ -93,6 +93,7 @@ fn check_admin_changes(broker: &Broker, controller: &Broker) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_standalone_broker_logs_admin_changes_once() {
     let mut node = configured("", "").start();
     check_admin_changes(&node, &node);
@@ -128,6 +129,7 @@ fn a_standalone_broker_logs_admin_changes_once() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn failed_logins_and_denied_requests_are_counted_and_logged_with_a_rate_limit() {
     let mut node = configured("", "").start();
     let failed_logins = "weir_logins_failed_total{listener=\"SASL_PLAINTEXT\"}";
@@ -170,6 +172,7 @@ fn failed_logins_and_denied_requests_are_counted_and_logged_with_a_rate_limit() 
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn tls_listener_reports_the_earliest_certificate_expiry_and_failed_handshakes() {
     let dir = temporary();
     let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
@@ -216,6 +219,7 @@ fn cluster() -> ([Broker; 3], String) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn controller_logs_forwarded_admin_changes_failed_logins_and_denied_requests() {
     let ([first, second, _third], controller) = cluster();
     second.wait_for_log(&["The active controller changed. controller=1"]);
@@ -230,6 +234,7 @@ fn controller_logs_forwarded_admin_changes_failed_logins_and_denied_requests() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn the_controller_logs_and_counts_fencing_isr_changes_and_elections() {
     let ([mut first, mut second, mut third], _) = cluster();
     let assignments =

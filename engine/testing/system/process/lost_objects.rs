@@ -53,6 +53,7 @@ fn await_cut(home: &Path) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn remote_check_reports_each_metadata_object_that_is_missing_from_the_bucket() {
     let mut broker = source(OFTEN);
     let (home, target) = (&broker.dir.path().to_owned(), temporary());
@@ -87,6 +88,7 @@ fn remote_check_reports_each_metadata_object_that_is_missing_from_the_bucket() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_rebuilt_partition_manifest_keeps_its_start_offset_and_its_restored_end_offset() {
     let mut old = source(&format!("{OFTEN} weir.remote.delete.delay.ms=600000"));
     let (home, unused) = (&old.dir.path().to_owned(), temporary());

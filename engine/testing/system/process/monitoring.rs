@@ -75,6 +75,7 @@ fn await_readyz(node: &Broker, status: u16, reason: &str) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn traffic_errors_and_latency_are_counted_by_topic_and_api() {
     let broker = standalone(&["--weir.metrics.names=kafka", "--message.max.bytes=2000"]);
     let (mut client, records) = (broker.client(), batch(3, 100));
@@ -114,6 +115,7 @@ fn traffic_errors_and_latency_are_counted_by_topic_and_api() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn topics_beyond_the_first_thousand_share_one_series() {
     let broker = standalone(&[]);
     let mut client = broker.client();
@@ -131,6 +133,7 @@ fn topics_beyond_the_first_thousand_share_one_series() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn idle_connections_do_not_block_the_metrics_port_and_group_labels_are_escaped() {
     let broker = standalone(&[]);
     let mut client = broker.client();
@@ -147,6 +150,7 @@ fn idle_connections_do_not_block_the_metrics_port_and_group_labels_are_escaped()
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn metrics_port_responds_before_a_broker_is_ready_and_also_on_a_controller() {
     let mut cluster = Cluster::new(1..=2, |id| node(if id == 1 { "controller" } else { "broker" }));
     let [controller, broker] = &mut cluster.nodes[..] else { unreachable!() };
@@ -172,6 +176,7 @@ fn metrics_port_responds_before_a_broker_is_ready_and_also_on_a_controller() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn cluster_metrics_report_the_lag_of_every_partition_and_a_lost_quorum() {
     let mut cluster = Cluster::new(1..=3, |_| node("broker,controller"));
     cluster.start();

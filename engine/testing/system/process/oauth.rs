@@ -55,6 +55,7 @@ fn exchange_unframed(client: &mut Client, message: &[u8]) -> Option<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn invalid_tokens_get_kafkas_error_and_never_appear_in_any_output() {
     let (dir, provider) = (temporary(), Provider::start());
     let mut broker = start(dir.path(), &format!("{}/keys", provider.url), "");
@@ -141,6 +142,7 @@ fn a_session_ends_with_its_token_unless_the_same_user_reauthenticates() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn new_signing_key_is_accepted_at_once_and_unknown_key_ids_do_not_flood_the_provider() {
     let (dir, provider) = (temporary(), Provider::start());
     let broker = start(dir.path(), &format!("{}/keys", provider.url), "");
@@ -162,6 +164,7 @@ fn new_signing_key_is_accepted_at_once_and_unknown_key_ids_do_not_flood_the_prov
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn cached_signing_keys_work_during_a_provider_outage_and_a_removed_key_is_rejected() {
     let (dir, provider) = (temporary(), Provider::start());
     provider.state().fault = Some((503, "starting"));
@@ -194,6 +197,7 @@ fn cached_signing_keys_work_during_a_provider_outage_and_a_removed_key_is_reject
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn lookalike_of_a_super_user_is_denied_and_describe_configs_hides_url_passwords() {
     let (dir, provider) = (temporary(), Provider::start());
     let more = "authorizer.class.name=StandardAuthorizer\nsuper.users=User:admin\n\
@@ -225,6 +229,7 @@ fn lookalike_of_a_super_user_is_denied_and_describe_configs_hides_url_passwords(
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn env_variables_configure_a_jwks_file_that_can_be_replaced_at_run_time() {
     let (dir, old, new) = (temporary(), Key::new("old"), Key::new("new"));
     let file = dir.path().join("keys.json");
@@ -258,6 +263,7 @@ fn env_variables_configure_a_jwks_file_that_can_be_replaced_at_run_time() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn doctor_reports_an_unusable_key_set() {
     let (dir, provider) = (temporary(), Provider::start());
     let line = |url: &str, check: &str| {

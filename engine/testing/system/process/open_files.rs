@@ -30,6 +30,7 @@ fn has_response_within(client: &Client, within: Duration) -> bool {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn connections_beyond_the_limit_wait_until_one_is_closed() {
     let broker = start_broker(&["--weir.shards", "2", "--max.connections", "5"]);
     let mut open: Vec<Client> = (0..5).map(|_| broker.client()).collect();
@@ -50,6 +51,7 @@ fn connections_beyond_the_limit_wait_until_one_is_closed() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn low_file_limit_serves_all_partitions_and_queues_excess_clients() {
     const PARTITIONS: i32 = 500;
     // Logs may use 180 of the 400 file descriptors, and 92 are left for connections.
@@ -78,6 +80,7 @@ fn low_file_limit_serves_all_partitions_and_queues_excess_clients() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn acks_1_records_survive_a_kill_beside_more_orphaned_tail_caches_than_the_file_limit() {
     let memory = TemporaryDir::new(Path::new("/dev/shm"), "orphans").unwrap();
     let args = ["--weir.shards", "1", "--weir.tail.shared", memory.path().to_str().unwrap()];

@@ -11,6 +11,7 @@ fn committed(at: &str) -> Vec<i64> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn offset_reset_commits_nothing_if_its_timestamp_lookup_fails_in_the_object_store() {
     let mut broker = TieredBroker::with_topic();
     let now = runtime::clock::unix_ms();
@@ -28,6 +29,7 @@ fn offset_reset_commits_nothing_if_its_timestamp_lookup_fails_in_the_object_stor
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn leaderless_partition_fails_an_offset_reset_and_is_named_by_group_describe() {
     let mut cluster = three_nodes(&["--offsets.topic.num.partitions=1"]);
     let at = &cluster.nodes[0].address.clone();
@@ -49,6 +51,7 @@ fn leaderless_partition_fails_an_offset_reset_and_is_named_by_group_describe() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn deleting_topics_or_groups_deletes_nothing_if_one_name_does_not_exist() {
     let broker = start_broker(&[]);
     let at = &broker.address;
@@ -62,6 +65,7 @@ fn deleting_topics_or_groups_deletes_nothing_if_one_name_does_not_exist() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn lag_includes_records_that_were_deleted_before_the_group_read_them() {
     let broker = start_broker(&[]);
     let at = &broker.address;

@@ -74,6 +74,7 @@ fn auto_create(broker: &Broker, name: &str) -> ErrorCode {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn quotas_are_validated_and_survive_a_kill() {
     for args in [STANDALONE, CLUSTER] {
         let mut broker = start_broker(args);
@@ -98,6 +99,7 @@ fn quotas_are_validated_and_survive_a_kill() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn quotas_survive_converting_a_standalone_broker_to_a_kraft_cluster() {
     let mut broker = start_broker(STANDALONE);
     set(&mut broker.client(), ("client-id", "app"), PRODUCE, Some(1000.0));
@@ -108,6 +110,7 @@ fn quotas_survive_converting_a_standalone_broker_to_a_kraft_cluster() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn altering_quotas_needs_alter_configs_and_topic_creation_is_charged_to_its_user() {
     for args in [STANDALONE, CLUSTER] {
         let (plain, sasl) = (free_port(), free_address());
@@ -156,6 +159,7 @@ fn altering_quotas_needs_alter_configs_and_topic_creation_is_charged_to_its_user
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn topic_changes_above_the_controller_mutation_quota_are_rejected_or_delayed() {
     for args in [STANDALONE, CLUSTER] {
         let broker =
@@ -182,6 +186,7 @@ fn topic_changes_above_the_controller_mutation_quota_are_rejected_or_delayed() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn shadow_has_its_own_quotas_and_keeps_quota_usage_when_controller_state_is_rebuilt() {
     let source = start_broker(STANDALONE);
     set(&mut source.client(), ("user", "alice"), PRODUCE, Some(1000.0));

@@ -47,6 +47,7 @@ fn rows(broker: &Broker, arguments: &str) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn quotas_are_set_listed_and_deleted() {
     let broker = start_broker(&[]);
     let quota = |arguments: &str, code| weir(&broker.address, &format!("quota {arguments}"), code);
@@ -84,6 +85,7 @@ fn quotas_are_set_listed_and_deleted() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn the_effective_quota_follows_the_precedence_of_kafka() {
     let broker = start_broker(&[]);
     let quota = |arguments: String| weir(&broker.address, &format!("quota {arguments}"), 0);
@@ -123,6 +125,7 @@ fn the_effective_quota_follows_the_precedence_of_kafka() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn invalid_quotas_are_rejected_before_any_connection() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -261,6 +264,7 @@ fn over_quota(request: &mut Intercepted<'_>, throttle_time_ms: i32) -> Option<(V
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn topic_commands_wait_and_retry_only_the_throttled_topics() {
     let proxy =
         proxied(|request, number| (number < 2).then(|| over_quota(request, THROTTLE_MS))?);
@@ -278,6 +282,7 @@ fn topic_commands_wait_and_retry_only_the_throttled_topics() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_throttle_time_beyond_the_timeout_fails_with_advice() {
     let proxy = proxied(|request, _| over_quota(request, HOUR_MS));
     for arguments in ["create a", "alter a --partitions 3", "delete a"] {
@@ -288,6 +293,7 @@ fn a_throttle_time_beyond_the_timeout_fails_with_advice() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn topic_create_exits_without_waiting_for_the_throttle_time_of_a_successful_response() {
     let proxy = proxied(|request, _| {
         let mut response = (request.key == ApiKey::CreateTopics).then(|| request.forward())?;
@@ -300,6 +306,7 @@ fn topic_create_exits_without_waiting_for_the_throttle_time_of_a_successful_resp
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn produce_and_consume_wait_for_the_throttle_time_and_lose_nothing() {
     let proxy = proxied(|request, number| match request.key {
         ApiKey::Produce => {

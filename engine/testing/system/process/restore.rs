@@ -180,6 +180,7 @@ fn identity(broker: &mut TieredBroker) -> (String, i32) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_restore_fences_the_old_running_broker_and_the_restored_broker_takes_over() {
     let mut old = source(&format!("{AUTHORIZER} log.retention.ms=-1"));
     let home = &old.dir.path().to_owned();
@@ -253,6 +254,7 @@ fn a_restore_fences_the_old_running_broker_and_the_restored_broker_takes_over() 
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn restored_kraft_cluster_omits_deleted_topics_and_can_run_in_kraft_mode_again() {
     const ROLES: &str = "process.roles=broker,controller \
         listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
@@ -297,6 +299,7 @@ fn restored_kraft_cluster_omits_deleted_topics_and_can_run_in_kraft_mode_again()
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_refused_restore_changes_nothing_and_no_broker_starts_on_an_interrupted_restore() {
     let mut old = source("weir.cluster.id=first");
     let (home, target) = (&old.dir.path().to_owned(), temporary());
@@ -340,6 +343,7 @@ fn a_refused_restore_changes_nothing_and_no_broker_starts_on_an_interrupted_rest
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_broker_that_lost_its_disk_does_not_overwrite_its_old_snapshots_in_the_bucket() {
     const SAME_ID: &str = "weir.cluster.id=fixed";
     let mut old = source(SAME_ID);
@@ -359,6 +363,7 @@ fn a_broker_that_lost_its_disk_does_not_overwrite_its_old_snapshots_in_the_bucke
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn credentials_are_backed_up_only_on_request_and_unchanged_metadata_is_not_uploaded_again() {
     const USER: &str = "weir.initial.scram.users=SCRAM-SHA-256=[name=alice,password=hunter2]";
     let mut old = source(USER);
@@ -381,6 +386,7 @@ fn credentials_are_backed_up_only_on_request_and_unchanged_metadata_is_not_uploa
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn remote_check_names_each_corrupt_or_missing_object_and_only_warns_of_orphans() {
     let mut broker = source("");
     let home = &broker.dir.path().to_owned();

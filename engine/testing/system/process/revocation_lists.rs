@@ -109,6 +109,7 @@ fn is_served(connection: &mut Connection) -> bool {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_reloaded_crl_closes_exactly_the_revoked_connections_of_brokers_and_controllers() {
     let (pki, ports) = (Pki::new(), [free_port(), free_port()]);
     let addresses = ports.map(|port| format!("localhost:{port}"));
@@ -136,6 +137,7 @@ fn a_reloaded_crl_closes_exactly_the_revoked_connections_of_brokers_and_controll
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn open_client_connection_fails_once_the_clients_crl_revokes_the_server_certificate() {
     let pki = Pki::new();
     pki.publish(&[], 3000);
@@ -163,6 +165,7 @@ fn open_client_connection_fails_once_the_clients_crl_revokes_the_server_certific
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn an_expired_crl_admits_no_client_and_an_unreadable_one_stops_the_start() {
     let pki = Pki::new();
     let crl = format!("--ssl.crl.location={}", pki.path("crl.pem"));
@@ -180,6 +183,7 @@ fn an_expired_crl_admits_no_client_and_an_unreadable_one_stops_the_start() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn security_restriction_in_jvm_options_is_either_enforced_or_fails_startup() {
     let pki = Pki::new();
     for (variable, name) in [
@@ -203,6 +207,7 @@ fn security_restriction_in_jvm_options_is_either_enforced_or_fails_startup() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn dynamic_truststore_replaces_that_of_the_file_and_an_unreadable_one_is_rejected() {
     let (pki, other, port) = (Pki::new(), Pki::new(), free_port());
     let mut broker = start_broker(&[

@@ -53,6 +53,7 @@ fn flip_record(broker: &TieredBroker) -> Flipped {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn standalone_broker_reports_corrupt_offsets_until_those_records_are_deleted() {
     let mut broker = TieredBroker::start(|_| OFTEN.to_owned());
     broker.create("t", "segment.bytes=8192").unwrap();
@@ -84,6 +85,7 @@ fn repair(dir: &Path, flags: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn repair_ignores_corruption_in_deleted_records() {
     let mut broker = TieredBroker::start(|_| String::new());
     broker.create("t", "").unwrap();
@@ -97,6 +99,7 @@ fn repair_ignores_corruption_in_deleted_records() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn repair_finds_a_flipped_leader_epoch_in_the_last_batch() {
     let mut broker = TieredBroker::start(|_| String::new());
     broker.create("t", "").unwrap();
@@ -115,6 +118,7 @@ fn repair_finds_a_flipped_leader_epoch_in_the_last_batch() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn scrubber_repairs_a_corrupt_local_segment_from_the_object_store() {
     let mut broker = TieredBroker::start(|dir| format!("{} {OFTEN}", directory_store(dir)));
     broker.create("t", "remote.storage.enable=true segment.bytes=8192").unwrap();
@@ -146,6 +150,7 @@ fn scrub_pass_resumes_where_it_stopped_after_a_broker_restart() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn each_of_three_nodes_repairs_its_replica_and_its_metadata_log() {
     let cluster = three_nodes(&[&format!("--{OFTEN}"), "--log.segment.bytes=1048576"]);
     let at = &cluster.nodes[0].address;

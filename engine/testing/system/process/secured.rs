@@ -59,6 +59,7 @@ fn allow(client: &mut Client, topic: &str, operation: i8) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn authentication_and_acls_are_enforced_before_and_after_sigkill() {
     let dir = temporary();
     let (open, login) = (free_port(), free_port());
@@ -149,6 +150,7 @@ fn certificates(dir: &Path) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn cluster_nodes_authenticate_each_other_with_tls_and_sasl() {
     let dir = temporary();
     certificates(dir.path());
@@ -250,6 +252,7 @@ fn acl(broker: &Broker, words: &str) -> (bool, String) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn cluster_without_authorizer_rejects_acls() {
     let broker = start_broker(&["--process.roles", "broker,controller"]);
     let (done, message) = acl(&broker, "allow User:a read --topic t");
@@ -258,6 +261,7 @@ fn cluster_without_authorizer_rejects_acls() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn denied_topic_is_not_reachable_through_other_apis() {
     let mut broker = start_broker(&[
         "--authorizer.class.name=StandardAuthorizer",

@@ -70,6 +70,7 @@ fn lags(metrics: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn shadow_mirrors_batches_at_same_offsets_and_can_be_promoted() {
     let mut source = start_broker(&["--weir.shards", "2"]);
     // Restart the source, so that its leader epochs exceed those that the shadow's own restarts
@@ -156,6 +157,7 @@ fn shadow_mirrors_batches_at_same_offsets_and_can_be_promoted() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn shadow_ignores_different_cluster_at_source_address() {
     let controller = if is_single_node_cluster() { ",CONTROLLER://127.0.0.1:0" } else { "" };
     let listeners = ["--listeners", &format!("{}{controller}", free_address())];

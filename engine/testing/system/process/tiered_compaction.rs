@@ -177,6 +177,7 @@ impl TieredBroker {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_local_tombstone_deletes_a_remote_value_and_then_expires_without_writes() {
     let mut broker = TieredBroker::compacted("", "delete.retention.ms=0");
     broker.put(&[(1, Some(10)), (2, Some(20)), (2, Some(21))]);
@@ -195,6 +196,7 @@ fn a_local_tombstone_deletes_a_remote_value_and_then_expires_without_writes() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn tombstone_stays_until_delete_retention_ends_and_compaction_merges_small_objects() {
     let mut broker = TieredBroker::compacted("", "");
     broker.put(&[(1, Some(10))]);
@@ -208,6 +210,7 @@ fn tombstone_stays_until_delete_retention_ends_and_compaction_merges_small_objec
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn compaction_does_not_rewrite_a_remote_object_that_loses_no_record() {
     let mut broker = TieredBroker::compacted("", "");
     for first in (0..600).step_by(30) {
@@ -224,6 +227,7 @@ fn compaction_does_not_rewrite_a_remote_object_that_loses_no_record() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn aborted_records_replace_no_value_and_txn_markers_stay_while_their_records_do() {
     let mut broker = TieredBroker::compacted("", "delete.retention.ms=0");
     let mut producer = broker.client.init(Some("x")).unwrap();
@@ -250,6 +254,7 @@ fn aborted_records_replace_no_value_and_txn_markers_stay_while_their_records_do(
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_marker_of_a_commit_survives_compaction_while_its_records_are_in_an_earlier_object() {
     let mut broker = TieredBroker::compacted("", "delete.retention.ms=0");
     let mut producer = broker.client.init(Some("x")).unwrap();
@@ -263,6 +268,7 @@ fn a_marker_of_a_commit_survives_compaction_while_its_records_are_in_an_earlier_
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn the_last_batch_of_a_producer_survives_compaction_as_an_empty_batch_to_detect_retries() {
     let mut broker = TieredBroker::compacted("", "");
     let producer = broker.client.init(None).unwrap();
@@ -279,6 +285,7 @@ fn the_last_batch_of_a_producer_survives_compaction_as_an_empty_batch_to_detect_
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn nothing_is_compacted_without_the_cleaner_or_within_the_minimum_lag() {
     let mut broker = TieredBroker::compacted("log.cleaner.enable=false", "");
     let both = [(1, Some(10)), (1, Some(11))];
@@ -293,6 +300,7 @@ fn nothing_is_compacted_without_the_cleaner_or_within_the_minimum_lag() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_corrupt_object_stops_compaction_but_not_uploads() {
     let mut broker = TieredBroker::compacted("log.cleaner.enable=false", "");
     broker.put(&[(1, Some(10)), (1, Some(11))]);
@@ -310,6 +318,7 @@ fn a_corrupt_object_stops_compaction_but_not_uploads() {
 /// The cleaner's deduplication map holds only 126 of the 400 keys, so most compaction passes end in
 /// the middle of a remote object.
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn random_writes_and_kills_leave_each_key_of_a_compacted_topic_with_its_latest_value() {
     const SMALL_MAP: &str = "log.cleaner.dedupe.buffer.size=4096";
     let (mut random, _) = runtime::random::for_fuzzing();

@@ -80,6 +80,7 @@ fn await_another_topic(broker: &mut TieredBroker) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn records_move_to_the_store_and_consumers_see_one_log_also_after_kill_9() {
     let mut broker = TieredBroker::with_topic();
     let sentinels = [EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLOAD];
@@ -109,6 +110,7 @@ fn records_move_to_the_store_and_consumers_see_one_log_also_after_kill_9() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn kills_during_uploads_leave_no_offset_gap_and_no_orphaned_object() {
     let mut broker = TieredBroker::with_topic();
     for round in 0..5 {
@@ -123,6 +125,7 @@ fn kills_during_uploads_leave_no_offset_gap_and_no_orphaned_object() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn read_committed_hides_an_abort_that_spans_several_objects() {
     let mut broker = TieredBroker::with_topic();
     let mut aborted = Transaction::begin(&mut broker);
@@ -148,6 +151,7 @@ fn read_committed_hides_an_abort_that_spans_several_objects() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_hanging_transaction_stops_uploads_until_it_ends() {
     let mut broker = TieredBroker::with_topic();
     broker.write(10);
@@ -165,6 +169,7 @@ fn a_hanging_transaction_stops_uploads_until_it_ends() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn share_group_consumes_records_that_are_only_in_the_object_store() {
     let mut broker = TieredBroker::with_topic();
     broker.write(30);
@@ -185,6 +190,7 @@ fn share_group_consumes_records_that_are_only_in_the_object_store() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn offset_lookups_by_timestamp_and_leader_epoch_cover_records_in_the_object_store() {
     let mut broker = TieredBroker::with_topic();
     // The timestamps are unordered, and the largest one is in an evicted batch.
@@ -220,6 +226,7 @@ fn offset_lookups_by_timestamp_and_leader_epoch_cover_records_in_the_object_stor
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn retention_by_size_and_by_time_deletes_objects() {
     let mut broker = TieredBroker::with_topic();
     broker.write(60);
@@ -247,6 +254,7 @@ fn retention_by_size_and_by_time_deletes_objects() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn delete_records_in_the_middle_of_a_remote_object_persists_across_restarts() {
     let mut broker = TieredBroker::with_topic();
     broker.write(40);
@@ -268,6 +276,7 @@ fn delete_records_in_the_middle_of_a_remote_object_persists_across_restarts() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn deleted_topic_leaves_only_its_manifest_and_a_deletion_marker_in_the_bucket() {
     let directory_store =
         |dir: &std::path::Path| directory_store(dir) + " weir.remote.deleted.topic.retention.ms=0";
@@ -292,6 +301,7 @@ fn deleted_topic_leaves_only_its_manifest_and_a_deletion_marker_in_the_bucket() 
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn copying_can_be_paused_and_tiering_disabled_and_enabled_again() {
     let mut broker = TieredBroker::with_topic();
     broker.write(20);
@@ -321,6 +331,7 @@ fn copying_can_be_paused_and_tiering_disabled_and_enabled_again() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn remote_copy_lag_and_copy_rate_limit_delay_uploads_until_they_are_unset() {
     let mut broker = TieredBroker::start(directory_store);
     let lagging = "remote.storage.enable=true segment.bytes=8192 remote.copy.lag.ms=3600000";
@@ -342,6 +353,7 @@ fn remote_copy_lag_and_copy_rate_limit_delay_uploads_until_they_are_unset() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn corrupt_remote_object_is_named_in_the_log_and_never_served() {
     let mut broker = TieredBroker::with_topic();
     broker.write(40);
@@ -407,16 +419,19 @@ fn survives_an_outage(fault: Fault) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn nothing_is_lost_while_the_store_is_unavailable() {
     survives_an_outage(Fault::Unavailable);
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn nothing_is_lost_while_the_store_denies_access() {
     survives_an_outage(Fault::Denied);
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn object_store_that_ignores_conditional_writes_is_refused_at_startup() {
     let (fake, dir) = (FakeThread::start(), temporary());
     fake.with(|store| store.set_faults(|_| Some(Fault::IgnoreConditions)));
@@ -426,6 +441,7 @@ fn object_store_that_ignores_conditional_writes_is_refused_at_startup() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn without_its_store_a_broker_reports_a_storage_error_and_keeps_the_log_start() {
     let mut broker = TieredBroker::with_topic();
     broker.write(20);
@@ -443,6 +459,7 @@ fn without_its_store_a_broker_reports_a_storage_error_and_keeps_the_log_start() 
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_shadow_keeps_a_tiered_topic_local_with_or_without_a_store() {
     let mut source = TieredBroker::with_topic();
     source.write(30);
@@ -466,6 +483,7 @@ fn a_shadow_keeps_a_tiered_topic_local_with_or_without_a_store() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn invalid_tiered_storage_topic_configs_are_rejected_with_a_remedy() {
     for roles in
         ["", "process.roles=broker,controller listeners=127.0.0.1:0,CONTROLLER://127.0.0.1:0"]
@@ -496,6 +514,7 @@ fn invalid_tiered_storage_topic_configs_are_rejected_with_a_remedy() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn invalid_tiered_storage_broker_settings_fail_startup_with_a_one_line_error() {
     let dir = temporary();
     let store = directory_store(dir.path());

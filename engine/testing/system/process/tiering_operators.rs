@@ -42,6 +42,7 @@ fn continues(broker: &mut TieredBroker) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn wrong_or_missing_object_store_location_pauses_tiering_with_one_warning() {
     let (mut broker, home) = evicted("");
     std::fs::create_dir(home.join("empty")).unwrap();
@@ -66,6 +67,7 @@ fn wrong_or_missing_object_store_location_pauses_tiering_with_one_warning() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn emptied_object_store_is_used_again_only_after_the_repair_command_from_the_log() {
     let mut broker = source("");
     let home = &broker.dir.path().to_owned();
@@ -82,6 +84,7 @@ fn emptied_object_store_is_used_again_only_after_the_repair_command_from_the_log
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_bucket_without_its_id_object_and_a_log_dir_without_tiering_state_lose_no_record() {
     let (mut broker, home) = evicted("");
     for has_identity in [true, false] {
@@ -111,6 +114,7 @@ fn copy_of(broker: &mut TieredBroker, more: &str) -> runtime::fs::TemporaryDir {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn fenced_broker_on_a_cloned_log_dir_marks_no_topic_as_deleted_in_the_bucket() {
     const AT_ONCE: &str = "weir.remote.deleted.topic.retention.ms=0";
     let (mut broker, home) = evicted(AT_ONCE);
@@ -130,6 +134,7 @@ fn fenced_broker_on_a_cloned_log_dir_marks_no_topic_as_deleted_in_the_bucket() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_clone_with_shorter_retention_deletes_no_remote_object_of_the_idle_original_broker() {
     let (mut broker, home) = evicted("");
     let copy = copy_of(&mut broker, "remote.log.manager.task.interval.ms=500");
@@ -143,6 +148,7 @@ fn a_clone_with_shorter_retention_deletes_no_remote_object_of_the_idle_original_
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn unmounted_store_volume_gets_no_objects_and_metadata_backup_resumes_on_remount() {
     let (mut broker, home) = evicted("");
     let (volume, away) = (home.join("bucket"), home.join("away"));
@@ -162,6 +168,7 @@ fn unmounted_store_volume_gets_no_objects_and_metadata_backup_resumes_on_remount
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn restore_rehearsal_recovers_a_deleted_topic_without_changing_the_bucket() {
     let (mut old, home) = evicted("weir.remote.upload.interval.ms=100");
     let last = old.offset(LATEST) - 1;
@@ -190,6 +197,7 @@ fn restore_rehearsal_recovers_a_deleted_topic_without_changing_the_bucket() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn remote_repair_rebuilds_a_lost_manifest_and_skips_lost_offsets_only_on_request() {
     let (mut broker, home) = evicted("");
     let repair =
@@ -217,6 +225,7 @@ fn remote_repair_rebuilds_a_lost_manifest_and_skips_lost_offsets_only_on_request
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn remote_repair_plans_again_after_a_conflict_and_gives_up_on_endless_conflicts() {
     let fake = FakeThread::start();
     let mut broker = TieredBroker::start(|_| fake_store(&fake));
@@ -246,6 +255,7 @@ fn remote_repair_plans_again_after_a_conflict_and_gives_up_on_endless_conflicts(
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn log_truncated_by_repair_continues_at_the_end_offset_of_its_uploaded_records() {
     let mut broker = source("weir.remote.upload.interval.ms=100");
     let home = &broker.dir.path().to_owned();

@@ -43,18 +43,21 @@ fn second_read(settings: &str) -> [f64; 2] {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn second_consumer_of_older_records_is_served_from_the_page_cache_with_zero_copy() {
     let [spliced, copied] = second_read("");
     assert!(spliced > 8e6 && copied < 1.5e6, "{spliced} bytes were spliced, and {copied} copied");
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn fetches_copy_instead_of_splicing_when_seccomp_would_kill_the_broker_for_mincore() {
     let [spliced, copied] = Filter::Systemd.apply_to(|| second_read(""));
     assert!(spliced == 0.0 && copied > 8e6, "{spliced} bytes were spliced, and {copied} copied");
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_follower_catches_up_from_the_page_cache() {
     let mut cluster = three_nodes(&[]);
     let lines = lines();

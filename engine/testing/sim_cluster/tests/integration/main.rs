@@ -8,19 +8,18 @@ mod tiered;
 mod upgrade;
 
 /// `cargo test` runs only these seeds, because a simulation's own test takes up to a minute.
-#[test]
-fn first_seeds_of_each_simulation_pass() {
-    let simulations: [(&str, fn(u64) -> sim_cluster::Outcome, u64); 5] = [
-        ("cluster", sim_cluster::run, 4),
-        ("replicated", sim_cluster::run_replicated, 3),
-        ("quorum", sim_cluster::run_quorum, 2),
-        ("tiered", sim_cluster::run_tiered, 1),
-        ("bucket", sim_cluster::run_bucket, 1),
-    ];
-    for (name, run, seeds) in simulations {
-        for seed in 0..seeds {
-            println!("{name}, seed {seed}");
-            assert!(run(seed).acknowledged > 0);
-        }
+mod first_seeds {
+    macro_rules! first_seeds {
+        ($($run:ident: $seeds:literal),*) => {$(
+            #[test]
+            fn $run() {
+                for seed in 0..$seeds {
+                    println!("seed {seed}");
+                    assert!(sim_cluster::$run(seed).acknowledged > 0);
+                }
+            }
+        )*};
     }
+
+    first_seeds!(run: 2, run_replicated: 2, run_quorum: 1, run_tiered: 1, run_bucket: 1);
 }

@@ -45,6 +45,7 @@ fn console_beyond_loopback_generates_a_token_and_serves_only_requests_that_have_
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn token_file_applies_on_loopback_too_and_a_short_token_is_refused() {
     let (dir, bootstrap) = (temporary(), free_address());
     let path = dir.path().join("token").display().to_string();
@@ -59,6 +60,7 @@ fn token_file_applies_on_loopback_too_and_a_short_token_is_refused() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn console_lists_acls_or_says_why_it_cannot_and_lists_internal_topics_last() {
     let open = broker_with_data();
     let console = Console::start(&open.address);

@@ -19,6 +19,7 @@ fn is_connected(body: &Value) -> bool {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn console_api_describes_the_cluster_its_topics_and_its_groups() {
     let broker = broker_with_data();
     let console = Console::start(&broker.address);
@@ -51,6 +52,7 @@ fn console_api_describes_the_cluster_its_topics_and_its_groups() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn every_weir_command_that_a_console_page_suggests_parses() {
     let broker = broker_with_data();
     let console = Console::start(&broker.address);
@@ -71,6 +73,7 @@ fn every_weir_command_that_a_console_page_suggests_parses() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn console_api_pages_searches_tails_and_exports_records() {
     let broker = broker_with_data();
     let console = Console::start(&broker.address);
@@ -117,6 +120,7 @@ fn console_api_pages_searches_tails_and_exports_records() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn invalid_console_queries_get_an_error_message_and_create_no_topic_or_group() {
     let broker = start_broker(&["--auto.create.topics.enable", "true"]);
     broker.client().create("t", 1);
@@ -149,6 +153,7 @@ fn invalid_console_queries_get_an_error_message_and_create_no_topic_or_group() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn console_serves_only_same_origin_localhost_reads_even_with_600_idle_connections() {
     let bootstrap = free_address();
     let mut console = Console::start(&bootstrap);

@@ -80,6 +80,7 @@ fn broker_with_records() -> Broker {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn consume_prints_decoded_records_and_the_others_as_raw_bytes_with_a_warning() {
     let (broker, (url, paths)) = (broker_with_records(), registry());
     let consume = format!("consume t --schema-registry {url} --key-deserializer long");
@@ -118,6 +119,7 @@ fn consume_prints_decoded_records_and_the_others_as_raw_bytes_with_a_warning() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn data_at_the_nesting_limit_overflows_the_stack_of_neither_consume_nor_the_console() {
     let (broker, (url, _)) = (start_broker(&[]), registry());
     let value = [&[0, 0, 0, 0, 5][..], &[2; 100_000], b"\n"].concat();
@@ -130,6 +132,7 @@ fn data_at_the_nesting_limit_overflows_the_stack_of_neither_consume_nor_the_cons
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn console_decodes_records_filters_them_by_field_and_shows_failures_with_their_reason() {
     let (broker, (url, _)) = (broker_with_records(), registry());
     let console = Console::start_with(&broker.address, &["--schema-registry", &url]);

@@ -66,6 +66,7 @@ fn broker_that_denies_everything() -> Broker {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn console_reports_quotas_and_throttle_times_even_if_some_metrics_addresses_fail() {
     let broker = broker_with_quotas();
     let (good, other) = (metrics_server(broker_page), metrics_server(|_| "up 1\n".to_owned()));
@@ -96,6 +97,7 @@ fn console_reports_quotas_and_throttle_times_even_if_some_metrics_addresses_fail
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn console_reports_denied_quota_access_as_an_error_and_guesses_no_metrics_address() {
     let broker = broker_that_denies_everything();
     let console = Console::start(&broker.address);
