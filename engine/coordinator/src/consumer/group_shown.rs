@@ -1,6 +1,7 @@
 //! The ConsumerGroupDescribe handler.
 
-use super::partitions::{Held, Partitions, to_wire};
+use super::member::CurrentAssignment;
+use super::partitions::{Partitions, each};
 use crate::group_coordinator::GroupCoordinator;
 use crate::step::Topics;
 use model::{ErrorCode, TopicId};
@@ -30,21 +31,25 @@ impl GroupCoordinator {
             topic_name: topics.name_of(topic_id).unwrap_or_default().to_owned(),
             partitions,
         };
-        let target = |target: &Partitions| DescribedAssignment {
-            topic_partitions: target
+        let shown = |partitions: &Partitions| DescribedAssignment {
+            topic_partitions: partitions
                 .iter()
                 .map(|(topic, of_topic)| one(*topic, of_topic.iter().copied().collect()))
                 .collect(),
         };
-        let held = |held: &Held| DescribedAssignment {
-            topic_partitions: to_wire(held)
-                .into_iter()
-                .map(|topic| one(topic.topic_id, topic.partitions))
-                .collect(),
+        // A member owns a partition until it has confirmed the revocation.
+        let owned = |current: &CurrentAssignment| {
+            let mut owned = Partitions::new();
+            for (topic, partition) in each(&current.assigned).chain(each(&current.revoking)) {
+                owned.entry(topic).or_default().insert(partition);
+            }
+            shown(&owned)
         };
         described.group_state = group.state().name().to_owned();
         described.group_epoch = group.epoch;
-        described.assignment_epoch = group.assignment_epoch;
+        // An empty group has nothing to assign, so its assignment is never behind.
+        described.assignment_epoch =
+            if group.members.is_empty() { group.epoch } else { group.assignment_epoch };
         described.assignor_name =
             group.assignor(self.config.consumer.assignors[0]).name().to_owned();
         described.members = group
@@ -61,8 +66,8 @@ impl GroupCoordinator {
                     client_host: metadata.client_host.clone(),
                     subscribed_topic_names: metadata.topics.iter().cloned().collect(),
                     subscribed_topic_regex: Some(metadata.pattern.clone()),
-                    assignment: held(&member.current.assigned),
-                    target_assignment: target(group.target_of(member_id)),
+                    assignment: owned(&member.current),
+                    target_assignment: shown(group.target_of(member_id)),
                     member_type: match metadata.classic {
                         Some(_) => CLASSIC_MEMBER,
                         None => CONSUMER_MEMBER,

@@ -42,7 +42,9 @@ impl GroupCoordinator {
         };
         described.group_state = group.state().to_owned();
         described.group_epoch = group.epoch;
-        described.assignment_epoch = group.assignment_epoch;
+        // An empty group has nothing to assign, so its assignment is never behind.
+        described.assignment_epoch =
+            if group.members.is_empty() { group.epoch } else { group.assignment_epoch };
         described.assignor_name = ASSIGNOR.to_owned();
         let members = group.members.iter().map(|(member_id, member)| DescribedShareMember {
             member_id: member_id.clone(),

@@ -26,7 +26,9 @@ impl GroupCoordinator {
         };
         described.group_state = group.state().to_owned();
         described.group_epoch = group.epoch;
-        described.assignment_epoch = group.assignment_epoch;
+        // An empty group has nothing to assign, so its assignment is never behind.
+        described.assignment_epoch =
+            if group.members.is_empty() { group.epoch } else { group.assignment_epoch };
         described.topology = group.topology().map(topology);
         described.members = group.members.iter().map(|(id, one)| member(group, id, one)).collect();
         described

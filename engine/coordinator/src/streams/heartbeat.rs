@@ -457,6 +457,7 @@ impl GroupCoordinator {
         Ok(StreamsGroupHeartbeatResponse {
             member_id: member_id.to_owned(),
             member_epoch: request.member_epoch,
+            status: Some(Vec::new()),
             ..Default::default()
         })
     }
