@@ -52,6 +52,18 @@ const LISTS: [&str; 13] = [
     "quorum.voters",
 ];
 
+/// The settings whose default in Kafka is an empty string and not null.
+const EMPTY_BY_DEFAULT: [&str; 8] = [
+    "authorizer.class.name",
+    "config.providers",
+    "controller.quorum.bootstrap.servers",
+    "controller.quorum.voters",
+    "cordoned.log.dirs",
+    "max.connections.per.ip.overrides",
+    "sasl.oauthbearer.expected.audience",
+    "ssl.cipher.suites",
+];
+
 /// The only replication factor or minimum ISR setting of an internal topic whose type in Kafka is
 /// int and not short.
 const TRANSACTIONS_ISR: &str = "transaction.state.log.min.isr";
@@ -244,8 +256,9 @@ pub(crate) fn configured(
             },
             config_type: type_of(setting),
             documentation: documentation.then(|| setting.about.to_owned()),
-            // Kafka returns null for a string that is not set.
-            value: Some(value).filter(|value| !value.is_empty()),
+            // Kafka returns null for most strings that are not set.
+            value: Some(value)
+                .filter(|value| !value.is_empty() || EMPTY_BY_DEFAULT.contains(&setting.name)),
         }
     };
     let fixed = |(name, config_type, value): &(&str, i8, Option<&str>)| DescribeConfigsEntry {

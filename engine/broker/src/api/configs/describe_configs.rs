@@ -1,5 +1,6 @@
 //! DescribeConfigs 1-4: v3 documentation and types, v4 flexible.
 
+use crate::api::authorizer::Authorizer;
 use crate::api::configs::broker_loggers;
 use crate::api::context::Topics;
 use crate::metadata::broker_settings;
@@ -37,12 +38,7 @@ pub(crate) async fn handle(
             Some(keys) if !keys.is_empty() => keys.iter().any(|key| key == name),
             _ => true,
         };
-        let (operation, name) = (Operation::DescribeConfigs, &*resource.resource_name);
-        let may = match resource.resource_type {
-            RESOURCE_TOPIC => authorizer.topic(operation, name),
-            RESOURCE_GROUP => authorizer.group(operation, name),
-            _ => authorizer.cluster(operation),
-        };
+        let may = authorize(&authorizer, &resource);
         let result = match resource.resource_type {
             _ if may.is_err() => {
                 let error = may.unwrap_err();
@@ -89,6 +85,19 @@ pub(crate) async fn handle(
         results.push(described);
     }
     Ok(DescribeConfigsResponse { results, ..Default::default() })
+}
+
+/// An unknown resource type needs no permission, because it is refused as invalid.
+fn authorize(authorizer: &Authorizer, resource: &DescribeConfigsResource) -> Result<(), ErrorCode> {
+    let (operation, name) = (Operation::DescribeConfigs, &*resource.resource_name);
+    match resource.resource_type {
+        RESOURCE_TOPIC => authorizer.topic(operation, name),
+        RESOURCE_GROUP => authorizer.group(operation, name),
+        RESOURCE_BROKER | RESOURCE_BROKER_LOGGER | RESOURCE_CLIENT_METRICS => {
+            authorizer.cluster(operation)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The read-only entry by which loadgen identifies Weir. It is not a setting, so a broker returns

@@ -136,6 +136,7 @@ async fn offsets(
         }
         _ => -1,
     };
-    let (start_offset, leader_epoch) = (state.start_offset, state.leader_epoch);
+    // As in Kafka, a state that no leader has written yet has epoch 0.
+    let (start_offset, leader_epoch) = (state.start_offset, state.leader_epoch.max(0));
     ShareOffsetsPartition { start_offset, leader_epoch, lag, ..nothing }
 }

@@ -22,7 +22,6 @@ pub(crate) async fn handle(
 ) -> Result<DescribeTopicPartitionsResponse, WireError> {
     let body = read::<DescribeTopicPartitionsRequest>(request)?;
     let (node, image, authorizer) = (topics.node(), topics.image(), topics.authorizer(request));
-    let sees = |name: &str| authorizer.topic(Operation::Describe, name);
     let mut names: BTreeSet<&str> = body.topics.iter().map(|topic| topic.name.as_str()).collect();
     if names.is_empty() {
         let all = image.by_name.keys().map(|name| &**name);
@@ -43,7 +42,10 @@ pub(crate) async fn handle(
         body.response_partition_limit.clamp(1, topics.node().config.described_partitions_max);
     let unreachable = node.brokers_without_listener(request, &image);
     let mut response = DescribeTopicPartitionsResponse::default();
-    for name in names.into_iter().filter(|name| from.is_none_or(|(first, _)| *name >= first)) {
+    names.retain(|name| from.is_none_or(|(first, _)| *name >= first));
+    // As in Kafka, each page reports every denied topic that is left, and no cursor points to one.
+    let denied = remove_denied(&authorizer, &mut names);
+    for name in names {
         let cursor = |partition_index| {
             Some(TopicPartitionsCursor { topic_name: name.to_owned(), partition_index })
         };
@@ -55,13 +57,9 @@ pub(crate) async fn handle(
             true => ErrorCode::UnknownTopicOrPartition,
             false => ErrorCode::InvalidTopicException,
         };
-        let found = sees(name).and_then(|()| image.topic(name).ok_or(absent));
-        let topic = match found {
-            Ok(topic) => topic,
-            Err(error) => {
-                response.topics.push(bare_topic(&authorizer, name, error));
-                continue;
-            }
+        let Some(topic) = image.topic(name) else {
+            response.topics.push(bare_topic(&authorizer, name, absent));
+            continue;
         };
         let mut shown = bare_topic(&authorizer, name, ErrorCode::None);
         (shown.topic_id, shown.is_internal) = (topic.id, topic.is_internal());
@@ -84,7 +82,22 @@ pub(crate) async fn handle(
             break;
         }
     }
+    response.topics.extend(denied);
     Ok(response)
+}
+
+/// Removes the topics that the client may not describe, and returns their entries.
+fn remove_denied(
+    authorizer: &Authorizer,
+    names: &mut BTreeSet<&str>,
+) -> Vec<TopicPartitionsTopicResponse> {
+    let mut denied = Vec::new();
+    names.retain(|name| {
+        let may = authorizer.topic(Operation::Describe, name);
+        denied.extend(may.err().map(|error| bare_topic(authorizer, name, error)));
+        may.is_ok()
+    });
+    denied
 }
 
 /// A topic entry with only its name, error code and authorized operations.

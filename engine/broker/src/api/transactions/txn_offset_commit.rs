@@ -29,6 +29,17 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<TxnOffsetCommitResponse, WireError> {
     let mut body = read::<TxnOffsetCommitRequest>(request)?;
+    let authorizer = transactions.authorizer(request);
+    let may = authorizer
+        .transactional_id(Operation::Write, &body.transactional_id)
+        .and_then(|()| authorizer.group(Operation::Read, &body.group_id));
+    if let Err(error) = may {
+        let mut response = refused(&body, error);
+        for (refused, topic) in response.topics.iter_mut().zip(&body.topics) {
+            refused.topic_id = topic.topic_id;
+        }
+        return Ok(response);
+    }
     if request.version < BY_ID_SINCE {
         return Ok(commit_by_name(groups, transactions, request, body).await);
     }
@@ -63,12 +74,6 @@ async fn commit_by_name(
     mut body: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
     let authorizer = transactions.authorizer(request);
-    let may = authorizer
-        .transactional_id(Operation::Write, &body.transactional_id)
-        .and_then(|()| authorizer.group(Operation::Read, &body.group_id));
-    if let Err(error) = may {
-        return refused(&body, error);
-    }
     let not_read = authorizer.remove_denied(&mut body.topics, |authorizer, topic| {
         authorizer.topic(Operation::Read, &topic.name)
     });
