@@ -10,6 +10,7 @@ use std::path::Path;
 /// Kafka settings that make responses reproducible: nothing expires during a run, and no feature
 /// needs several brokers.
 const SETTINGS: &str = "auto.create.topics.enable=false\nlog.initial.task.delay.ms=100000000\nnum.partitions=1\n\
+     log.retention.check.interval.ms=86400000\n\
      share.coordinator.state.topic.replication.factor=1\nshare.coordinator.state.topic.min.isr=1\n\
      group.consumer.max.session.timeout.ms=3600000\ngroup.consumer.session.timeout.ms=1800000\n\
      group.share.max.session.timeout.ms=3600000\ngroup.share.session.timeout.ms=1800000\n\
@@ -31,17 +32,28 @@ authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:ANONYMOUS
 ";
 
-/// Sends `runs` requests generated from `seed`. If `only` names an API, differences in other APIs
-/// are ignored. With `acls`, the requests come from a user who is subject to ACLs.
+/// Sends `runs` requests generated from `seed`: on one node, then as a user who is subject to ACLs,
+/// and then compares three nodes. If `only` names an API, differences in other APIs are ignored and
+/// only one pass runs. With `acls`, that pass is the one with ACLs.
 pub(crate) fn run(seed: u64, runs: u64, only: &str, acls: bool) -> Done {
-    println!("==> differential, seed {seed}, {runs} requests");
     let libs = kafka::libs_of(kafka::NEWEST)?;
+    on_one_node(&libs, seed, runs, only, acls)?;
+    if acls || !only.is_empty() {
+        return Ok(());
+    }
+    on_one_node(&libs, seed, runs, only, true)?;
+    on_three_nodes(&libs)
+}
+
+fn on_one_node(libs: &Path, seed: u64, runs: u64, only: &str, acls: bool) -> Done {
+    let user = if acls { ", with ACLs" } else { "" };
+    println!("==> differential, seed {seed}, {runs} requests{user}");
     let some = testkit::free_address();
     let settings = match acls {
         true => format!("{SETTINGS}{}", ACL_SETTINGS.replace("$SOME", &some)),
         false => SETTINGS.to_owned(),
     };
-    kafka::with_broker_of(&libs, &settings, &FEATURES, |address, _, _| {
+    kafka::with_broker_of(libs, &settings, &FEATURES, |address, _, _| {
         let mut variables = vec![
             format!("WEIR_KAFKA={address}"),
             format!("WEIR_SEED={seed}"),
@@ -52,8 +64,7 @@ pub(crate) fn run(seed: u64, runs: u64, only: &str, acls: bool) -> Done {
             variables.push(format!("WEIR_KAFKA_SOME={some}"));
         }
         run_test("differential::responses_match", &variables)
-    })?;
-    if acls || !only.is_empty() { Ok(()) } else { on_three_nodes(&libs) }
+    })
 }
 
 /// Starts three combined Kafka nodes, with which the test compares three Weir nodes.

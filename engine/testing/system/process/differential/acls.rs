@@ -15,7 +15,7 @@ const GROUP: i8 = 3;
 const CLUSTER: i8 = 4;
 const TRANSACTIONAL_ID: i8 = 5;
 /// The resources that ACLs can refer to: resource type, name and candidate operations.
-const ALL: [(i8, &str, &[i8]); 14] = [
+const ALL: [(i8, &str, &[i8]); 15] = [
     (TOPIC, "a", &[3, 4, 5, 6, 7, 8, 10, 11]),
     (TOPIC, "b", &[3, 4, 5, 6, 7, 8, 10, 11]),
     (TOPIC, "c", &[2, 3, 4, 8]),
@@ -25,6 +25,7 @@ const ALL: [(i8, &str, &[i8]); 14] = [
     (TOPIC, "*", &[3, 8, 10]),
     (GROUP, "g", &[3, 6, 8, 10, 11]),
     (GROUP, "h", &[3, 6, 8, 10, 11]),
+    (GROUP, "payers", &[3, 8]),
     (GROUP, "rare", &[2]),
     (CLUSTER, "kafka-cluster", &[5, 6, 7, 8, 9, 10, 11, 12]),
     (TRANSACTIONAL_ID, "t1", &[4, 8]),

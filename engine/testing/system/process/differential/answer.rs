@@ -1,19 +1,28 @@
-//! Flattens a response into paths and values, leaving out the fields that differ between any two
+//! Flattens a message into paths and values, leaving out the fields that differ between any two
 //! clusters.
 
 use std::collections::BTreeMap;
 
+/// The value at each path of a message. A structure or a list has the value `there`.
+pub(crate) type Fields = BTreeMap<String, String>;
+
 /// Cluster-specific values that are normalized before two responses are compared.
+#[derive(Default)]
 pub(crate) struct ClusterSpecifics {
     /// Each topic ID in its `Debug` form, with the topic name that replaces it.
     pub(crate) ids: Vec<(String, String)>,
     /// The initial leader epoch of a new partition.
     pub(crate) first_epoch: i32,
+    /// Whether leader epoch 0 counts as the initial one, because it also means that none is stored.
+    pub(crate) zero_is_first: bool,
+    /// The epoch of a consumer or share group after its first member has joined.
+    pub(crate) first_group_epoch: i32,
 }
 
 /// Fields that are not compared, such as addresses, generated IDs, sizes and timestamps.
-const IGNORED_FIELDS: [&str; 21] = [
+pub(crate) const IGNORED_FIELDS: [&str; 22] = [
     "error_message",
+    "acknowledge_error_message",
     "throttle_time_ms",
     "host",
     "port",
@@ -36,7 +45,7 @@ const IGNORED_FIELDS: [&str; 21] = [
     "current_leader",
 ];
 /// Fields that identify an element of a list.
-const KEY_FIELDS: [&str; 15] = [
+const KEY_FIELDS: [&str; 14] = [
     "name",
     "topic",
     "topic_name",
@@ -50,7 +59,6 @@ const KEY_FIELDS: [&str; 15] = [
     "api_key",
     "entity_type",
     "user",
-    "log_dir",
     "topic_id",
 ];
 
@@ -58,7 +66,11 @@ const KEY_FIELDS: [&str; 15] = [
 /// the comparison.
 const UNORDERED: [&str; 3] = ["active_producers", "members", "acls"];
 
-enum Node {
+/// The test's records are older than this time, and those that a broker stamps are newer.
+const BROKER_TIME_MS: i64 = 1_750_000_000_000;
+
+#[derive(Clone)]
+pub(crate) enum Node {
     Value(String),
     Fields(Vec<(String, Self)>),
     Items(Vec<Self>),
@@ -91,22 +103,20 @@ fn parse(lines: &mut std::iter::Peekable<std::str::Lines<'_>>, first: &str) -> N
             }
             Node::Items(items)
         }
-        // A tuple such as `Some(`, whose value follows on separate lines.
+        // A tuple such as `Some(`, which stands for the value on the next lines.
         Some('(') => {
             let line = lines.next().unwrap_or_default();
             let inner = parse(lines, line);
             lines.next();
-            match inner {
-                Node::Value(text) => Node::Value(format!("{first}{text})")),
-                other => other,
-            }
+            inner
         }
         _ if first == "[]" => Node::Items(Vec::new()),
         _ => Node::Value(first.to_owned()),
     }
 }
 
-fn flatten(node: &Node, path: &str, out: &mut BTreeMap<String, String>) {
+fn flatten(node: &Node, path: &str, out: &mut Fields) {
+    out.insert(path.to_owned(), "there".to_owned());
     match node {
         Node::Value(text) => {
             out.insert(path.to_owned(), text.clone());
@@ -119,7 +129,6 @@ fn flatten(node: &Node, path: &str, out: &mut BTreeMap<String, String>) {
             }
         }
         Node::Items(items) => {
-            out.insert(format!("{path}.len"), items.len().to_string());
             let mut places: BTreeMap<String, usize> = BTreeMap::new();
             let mut items: Vec<&Node> = items.iter().collect();
             if UNORDERED.iter().any(|name| path.ends_with(name)) {
@@ -155,8 +164,13 @@ fn label(item: &Node) -> Option<String> {
             // IDs differ.
             let is_chosen = |id: &String| id.len() < 12;
             // A topic that is identified by ID has an empty name.
-            let named = KEY_FIELDS.iter().filter_map(of).find(|name| name != "\"\"");
-            named
+            let named =
+                KEY_FIELDS.iter().filter_map(of).find(|name| name != "\"\"" && name != "None");
+            // Resources of different types can have the same name.
+            let resource = of(&"resource_type").zip(of(&"resource_name"));
+            resource
+                .map(|(kind, name)| format!("{kind} {name}"))
+                .or(named)
                 .or_else(|| of(&"member_id").filter(is_chosen))
                 .or_else(|| KEY_FIELDS.iter().find_map(of))
         }
@@ -164,67 +178,61 @@ fn label(item: &Node) -> Option<String> {
     }
 }
 
-/// Converts the `{:#?}` form of a response into normalized paths and values.
-pub(crate) fn normalize(text: &str, own: &ClusterSpecifics) -> BTreeMap<String, String> {
-    let mut text = text.to_owned();
-    for (id, name) in &own.ids {
-        text = text.replace(id, &format!("id of {name}"));
-    }
-    let mut lines = text.lines().peekable();
-    let first = lines.next().unwrap_or_default();
-    let tree = parse(&mut lines, first);
-    let mut out = BTreeMap::new();
-    flatten(&tree, "", &mut out);
-    for (path, value) in &mut out {
-        if path.ends_with("topic_id") && !value.starts_with("id of ") && !value.starts_with("AAAA")
-        {
-            "an id".clone_into(value);
+impl ClusterSpecifics {
+    /// Parses the `{:#?}` form of a message, and replaces each known topic ID by the topic's name.
+    pub(crate) fn parse(&self, text: &str) -> Node {
+        let mut text = text.to_owned();
+        for (id, name) in &self.ids {
+            text = text.replace(id, &format!("id of {name}"));
         }
-        // Leader epochs are compared relative to the initial epoch. A committed leader epoch comes
-        // from the consumer and is left unchanged.
-        let number = value.trim_start_matches("Some(LeaderEpoch(").trim_end_matches(')');
-        if path.ends_with(".leader_epoch")
-            && let Ok(epoch) = number.parse::<i32>()
-            && epoch >= 0
-        {
-            *value = format!("first + {}", epoch - own.first_epoch);
-        }
+        let mut lines = text.lines().peekable();
+        let first = lines.next().unwrap_or_default();
+        parse(&mut lines, first)
     }
-    out
+
+    /// Converts the `{:#?}` form of a message into normalized paths and values.
+    pub(crate) fn normalize(&self, text: &str) -> Fields {
+        self.fields(&self.parse(text))
+    }
+
+    pub(crate) fn fields(&self, message: &Node) -> Fields {
+        let mut out = Fields::new();
+        flatten(message, "", &mut out);
+        for (path, value) in &mut out {
+            let since = |first: i32, epoch: i64| format!("first + {}", epoch - i64::from(first));
+            *value = match (path.rsplit('.').next().unwrap_or_default(), value.parse::<i64>()) {
+                ("topic_id", _) if !value.starts_with("id of ") && !value.starts_with("AAAA") => {
+                    "an id".to_owned()
+                }
+                ("leader_epoch", Ok(0)) if self.zero_is_first => since(0, 0),
+                ("leader_epoch", Ok(epoch @ 0..)) => since(self.first_epoch, epoch),
+                ("member_epoch" | "group_epoch" | "assignment_epoch", Ok(epoch @ 1..)) => {
+                    since(self.first_group_epoch, epoch)
+                }
+                ("timestamp", Ok(BROKER_TIME_MS..)) => "the broker's time".to_owned(),
+                _ => continue,
+            };
+        }
+        out
+    }
 }
 
 /// Returns one line for each difference between two responses, in the form `path: Kafka | Weir`.
-pub(crate) fn differences(
-    theirs: &BTreeMap<String, String>,
-    ours: &BTreeMap<String, String>,
-) -> Vec<String> {
+/// A structure that only one response has is reported once, and not for each of its fields.
+pub(crate) fn differences(theirs: &Fields, ours: &Fields) -> Vec<String> {
     let paths: std::collections::BTreeSet<&String> = theirs.keys().chain(ours.keys()).collect();
-    let mut found = Vec::new();
+    let (mut found, mut reported) = (Vec::new(), Vec::<&str>::new());
     for path in paths {
-        let (theirs_here, ours_here) = (theirs.get(path), ours.get(path));
-        if theirs_here == ours_here {
-            continue;
-        }
-        let of = |value: Option<&String>| value.map_or("-", String::as_str).to_owned();
-        let mut line = format!("{path}: {} | {}", of(theirs_here), of(ours_here));
-        // A list element that only one response has is reported once, not once per field.
-        let elements = path.match_indices(']').map(|(at, _)| &path[..=at]);
-        let has = |side: &BTreeMap<String, String>, element: &str| {
-            side.keys().any(|key| key.starts_with(element))
+        let [kafka, weir] = [theirs, ours].map(|side| side.get(path).map_or("absent", |v| v));
+        let is_inside = |outer: &&str| {
+            path.strip_prefix(outer).is_some_and(|rest| rest.starts_with(['.', '[']))
         };
-        for element in elements {
-            match (has(theirs, element), has(ours, element)) {
-                (true, false) => line = format!("{element}: there | absent"),
-                (false, true) => line = format!("{element}: absent | there"),
-                _ => continue,
-            }
-            break;
-        }
-        if path.ends_with(".len") && !line.contains("absent") {
-            continue;
-        }
-        if !found.contains(&line) {
-            found.push(line);
+        if kafka != weir && !reported.iter().any(is_inside) {
+            found.push(format!(
+                "{}: {kafka} | {weir}",
+                if path.is_empty() { "response" } else { path }
+            ));
+            reported.push(path);
         }
     }
     found

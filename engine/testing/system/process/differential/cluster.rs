@@ -1,8 +1,8 @@
 //! Compares three Weir nodes with three Kafka nodes: the APIs that they advertise, and the responses
 //! of every broker during and after the creation, reassignment and deletion of a topic.
 
-use super::answer::{ClusterSpecifics, differences, normalize};
-use super::{known, without_names};
+use super::answer::{ClusterSpecifics, differences};
+use super::exceptions::{Exceptions, Pass};
 use crate::common::{Client, batch};
 use crate::three_nodes::three_nodes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -169,22 +169,15 @@ fn three_nodes_match_three_kafka_nodes() {
     let cluster = three_nodes(&[]);
     let ours =
         observe([0, 1, 2].map(|index| &*cluster.nodes[index].address), &cluster.controllers[0]);
-    let (known, mut unlisted) = (known(), Vec::new());
+    let (mut exceptions, mut failures) = (Exceptions::of(Pass::ThreeNodes), Vec::new());
     for key @ (api, situation) in theirs.keys().chain(ours.keys()).collect::<BTreeSet<_>>() {
         let [theirs, ours] = [&theirs, &ours].map(|side| {
-            let specifics = ClusterSpecifics { ids: Vec::new(), first_epoch: 0 };
-            normalize(side.get(key).map_or("-", String::as_str), &specifics)
+            ClusterSpecifics::default().normalize(side.get(key).map_or("absent", String::as_str))
         });
-        for line in differences(&theirs, &ours) {
-            let is_listed = known.iter().any(|one| {
-                one.api == *api
-                    && one.request == *situation
-                    && without_names(&line).contains(&one.differs)
-            });
-            if !is_listed {
-                unlisted.push(format!("{api}, {situation}{line}"));
-            }
-        }
+        let facts = [format!("request: {situation}")];
+        let unlisted = exceptions.unlisted(api, differences(&theirs, &ours), &facts);
+        failures.extend(unlisted.iter().map(|line| format!("{api}, {situation}: {line}")));
     }
-    assert!(unlisted.is_empty(), "these differences from Kafka are not listed: {unlisted:#?}");
+    failures.extend(exceptions.unused());
+    assert!(failures.is_empty(), "differences.toml does not match: {failures:#?}");
 }

@@ -1,9 +1,12 @@
 //! Generates random requests for classic groups, committed offsets and transactions.
 
 use super::Side;
-use super::requests::{Generator, TestRequest, placeholder, resolve_topic_id};
+use super::requests::{Generator, TestRequest, placeholder};
 use model::LeaderEpoch;
 use wire::messages::*;
+
+/// A group that always has a committed offset. `Generator::ordinary` creates it.
+pub(crate) const PAYERS: &str = "payers";
 
 impl Generator {
     pub(crate) fn offset_commit(&mut self) -> TestRequest {
@@ -47,10 +50,6 @@ impl Generator {
                     &mut request.generation_id,
                     side,
                 );
-                request
-                    .topics
-                    .iter_mut()
-                    .for_each(|t| t.topic_id = resolve_topic_id(t.topic_id, side));
             },
             |_, _, _| {},
         )
@@ -65,7 +64,7 @@ impl Generator {
     pub(crate) fn offset_topics(&mut self) -> Option<Vec<OffsetFetchTopic>> {
         (!self.one_in(3)).then(|| {
             let topic = |g: &mut Self| {
-                let name = g.topic();
+                let name = g.consumed_topic();
                 let (topic_id, partition_indexes) = (placeholder(&name), g.partitions());
                 OffsetFetchTopic { name, topic_id, partition_indexes }
             };
@@ -75,7 +74,7 @@ impl Generator {
 
     pub(crate) fn offset_fetch(&mut self) -> TestRequest {
         let groups = self.some(2, |g| OffsetFetchGroup {
-            group_id: g.group(),
+            group_id: if g.one_in(5) { PAYERS.to_owned() } else { g.group() },
             member_id: None,
             member_epoch: -1,
             topics: g.offset_topics(),
@@ -86,19 +85,9 @@ impl Generator {
             groups,
             require_stable: self.one_in(4),
         };
-        let asked = self.request_with_hooks::<OffsetFetchRequest, OffsetFetchResponse>(
-            request,
-            false,
-            |request, side| {
-                let topics = request.groups.iter_mut().flat_map(|group| &mut group.topics);
-                topics
-                    .flatten()
-                    .for_each(|topic| topic.topic_id = resolve_topic_id(topic.topic_id, side));
-            },
-            |_, _, _| {},
-        );
+        let asked = self.plain::<_, OffsetFetchResponse>(request, false);
         // OffsetFetch v1 cannot encode a null topic list.
-        if asked.shown.starts_with("v1 ") { self.offset_fetch() } else { asked }
+        if asked.version == 1 { self.offset_fetch() } else { asked }
     }
 
     pub(crate) fn offset_delete(&mut self) -> TestRequest {
@@ -147,7 +136,28 @@ impl Generator {
         self.plain::<_, FindCoordinatorResponse>(request, false)
     }
 
-    pub(crate) fn join_group(&mut self) -> TestRequest {
+    /// Generates a join, some requests during the rebalance, and the SyncGroup request that ends it.
+    /// A rebalance that stayed open would time out between different requests in each run.
+    pub(crate) fn rebalance(&mut self) -> Vec<TestRequest> {
+        let group_id = self.group();
+        let mut steps = vec![self.join_group(group_id.clone())];
+        let during =
+            [Self::sync_group, Self::heartbeat, Self::offset_commit, Self::describe_groups];
+        steps.extend(self.some(3, |g| g.pick(&during)(g)));
+        let member_id = "own".to_owned();
+        let sync = SyncGroupRequest { group_id, generation_id: 1, member_id, ..Default::default() };
+        // From v5 on, the request would have to name the protocol.
+        self.next_version = Some(4);
+        steps.push(self.request_with_hooks::<_, SyncGroupResponse>(
+            sync,
+            true,
+            resolve_sync,
+            |_, _, _| {},
+        ));
+        steps
+    }
+
+    fn join_group(&mut self, group_id: String) -> TestRequest {
         let protocol = |g: &mut Self| JoinGroupProtocol {
             name: g.pick(&["range", "roundrobin"]).to_owned(),
             metadata: vec![0, 1],
@@ -156,8 +166,10 @@ impl Generator {
         // distinct.
         let mut protocols = self.named(2, protocol, |protocol| protocol.name.clone());
         protocols.truncate(self.pick(&[2, 2, 2, 2, 0]));
+        // In v0, a rebalance would wait for the session timeout.
+        self.next_version = Some(self.version(wire::ApiKey::JoinGroup).max(1));
         let request = JoinGroupRequest {
-            group_id: self.group(),
+            group_id,
             session_timeout_ms: self.pick(&[1_800_000, 1_800_000, 1_800_000, 100, 3_000_000, -1]),
             // A rebalance waits this long for earlier members that do not rejoin.
             rebalance_timeout_ms: 5_000,
@@ -176,12 +188,7 @@ impl Generator {
                 let mut generation = 0;
                 resolve_member(&request.group_id, &mut request.member_id, &mut generation, side);
             },
-            |response, request, side| {
-                if matches!(response.error_code, 0 | 79) {
-                    let member = (response.member_id.clone(), response.generation_id);
-                    side.members.insert(request.group_id.clone(), member);
-                }
-            },
+            record_member,
         )
     }
 
@@ -201,18 +208,7 @@ impl Generator {
         self.request_with_hooks::<SyncGroupRequest, SyncGroupResponse>(
             request,
             true,
-            |request, side| {
-                let mut assigned = request.assignments[0].member_id.clone();
-                let mut generation = 0;
-                resolve_member(&request.group_id, &mut assigned, &mut generation, side);
-                request.assignments[0].member_id = assigned;
-                resolve_member(
-                    &request.group_id,
-                    &mut request.member_id,
-                    &mut request.generation_id,
-                    side,
-                );
-            },
+            resolve_sync,
             |_, _, _| {},
         )
     }
@@ -253,11 +249,10 @@ impl Generator {
             request,
             true,
             |request, side| {
-                let mut generation = 0;
-                let group = request.group_id.clone();
-                resolve_member(&group, &mut request.member_id, &mut generation, side);
-                for member in &mut request.members {
-                    resolve_member(&group, &mut member.member_id, &mut generation, side);
+                // Kafka alone starts a rebalance when a pending member leaves a stable group.
+                let is_pending = side.members.get(&request.group_id).is_some_and(|own| own.1 < 0);
+                if !is_pending || side.group_state(&request.group_id) != Some("Stable") {
+                    resolve_leave(request, side);
                 }
             },
             |_, _, _| {},
@@ -282,12 +277,7 @@ impl Generator {
             request,
             true,
             |_, _| {},
-            |response, request, side| {
-                if let (0, Some(id)) = (response.error_code, &request.transactional_id) {
-                    side.producers
-                        .insert(id.clone(), (response.producer_id, response.producer_epoch));
-                }
-            },
+            record_producer,
         )
     }
 
@@ -314,7 +304,15 @@ impl Generator {
                     &mut r.producer_id,
                     &mut r.producer_epoch,
                     side,
-                )
+                );
+                // From v4 on, the same fields are in a list. Kafka never responds to an empty one.
+                r.transactions = vec![AddPartitionsToTxnTransaction {
+                    transactional_id: r.transactional_id.clone(),
+                    producer_id: r.producer_id,
+                    producer_epoch: r.producer_epoch,
+                    verify_only: false,
+                    topics: r.topics.clone(),
+                }];
             },
             |_, _, _| {},
         )
@@ -374,8 +372,13 @@ impl Generator {
             request,
             true,
             |r, side| {
+                // Weir removes a group whose only offsets are aborted, at a time that no request
+                // reveals. Kafka keeps it.
+                if side.group_state(&r.group_id) != Some("Stable") {
+                    PAYERS.clone_into(&mut r.group_id);
+                }
                 for topic in &mut r.topics {
-                    topic.topic_id = resolve_topic_id(placeholder(&topic.name), side);
+                    topic.topic_id = placeholder(&topic.name);
                 }
                 resolve_producer(
                     &r.transactional_id,
@@ -416,9 +419,44 @@ impl Generator {
     }
 }
 
+pub(crate) fn record_member(
+    response: &mut JoinGroupResponse,
+    request: &JoinGroupRequest,
+    side: &mut Side,
+) {
+    if matches!(response.error_code, 0 | 79) {
+        let member = (response.member_id.clone(), response.generation_id);
+        side.members.insert(request.group_id.clone(), member);
+    }
+}
+
+pub(crate) fn resolve_sync(request: &mut SyncGroupRequest, side: &Side) {
+    for assigned in &mut request.assignments {
+        resolve_member(&request.group_id, &mut assigned.member_id, &mut 0, side);
+    }
+    resolve_member(&request.group_id, &mut request.member_id, &mut request.generation_id, side);
+}
+
+pub(crate) fn resolve_leave(request: &mut LeaveGroupRequest, side: &Side) {
+    resolve_member(&request.group_id, &mut request.member_id, &mut 0, side);
+    for member in &mut request.members {
+        resolve_member(&request.group_id, &mut member.member_id, &mut 0, side);
+    }
+}
+
+pub(crate) fn record_producer(
+    response: &mut InitProducerIdResponse,
+    request: &InitProducerIdRequest,
+    side: &mut Side,
+) {
+    if let (0, Some(id)) = (response.error_code, &request.transactional_id) {
+        side.producers.insert(id.clone(), (response.producer_id, response.producer_epoch));
+    }
+}
+
 /// Replaces the placeholder member ID "own" with the ID that this cluster assigned, and its
 /// generation 1 with the current generation.
-fn resolve_member(group: &str, member: &mut String, generation: &mut i32, side: &Side) {
+pub(crate) fn resolve_member(group: &str, member: &mut String, generation: &mut i32, side: &Side) {
     if member == "own"
         && let Some((own, current)) = side.members.get(group)
     {
@@ -430,7 +468,7 @@ fn resolve_member(group: &str, member: &mut String, generation: &mut i32, side: 
 }
 
 /// Replaces the placeholder -7 with the producer ID or epoch that this cluster assigned.
-fn resolve_producer(id: &str, producer: &mut i64, epoch: &mut i16, side: &Side) {
+pub(crate) fn resolve_producer(id: &str, producer: &mut i64, epoch: &mut i16, side: &Side) {
     let (own, current) = side.producers.get(id).copied().unwrap_or((4_000_000, 0));
     if *producer == -7 {
         *producer = own;

@@ -2,13 +2,18 @@
 //! misbehaving members.
 
 use super::Side;
-use super::requests::{Generator, TestRequest, resolve_topic_id};
+use super::requests::{Generator, TestRequest};
 use model::TopicId;
 use wire::messages::*;
 
 const CONSUMERS: &str = "consumers";
-const SHARERS: &str = "sharers";
+pub(crate) const SHARERS: &str = "sharers";
 const STREAMS: &str = "streams";
+/// The topics that members subscribe to. No random request changes them, because Weir applies such
+/// a change at once and Kafka at the next heartbeat, after which their epochs differ.
+pub(crate) const FIXED_TOPICS: [&str; 2] = ["fixed-a", "fixed-b"];
+/// The source topic of streams groups. All assignors give one task to the same of two members.
+pub(crate) const ONE_PARTITION: &str = "fixed-one";
 
 /// Placeholders for the member's current epoch and for its previous epoch.
 const CURRENT_EPOCH: i32 = -7;
@@ -40,9 +45,8 @@ fn resolve_epoch(group: &str, member: &str, epoch: &mut i32, side: &Side) {
 /// Records a member's new epoch and returns its state. A negative epoch means that the member left,
 /// and removes it.
 fn record_epoch<'s>(
-    group: &str,
-    member: &str,
-    epoch: i32,
+    (group, member): (&str, &str),
+    (requested, epoch): (i32, i32),
     side: &'s mut Side,
 ) -> Option<&'s mut MemberState> {
     let key = (group.to_owned(), member.to_owned());
@@ -51,10 +55,25 @@ fn record_epoch<'s>(
         return None;
     }
     let reported = side.member_states.entry(key).or_default();
-    if reported.epoch != epoch {
+    if requested == 0 {
+        // No client sends an epoch from before its last join.
+        (reported.previous_epoch, reported.epoch) = (epoch, epoch);
+    } else if reported.epoch != epoch {
         (reported.previous_epoch, reported.epoch) = (reported.epoch, epoch);
     }
     Some(reported)
+}
+
+/// Removes the partitions that have neither records nor an error. Whether Kafka lists one depends on
+/// whether it has loaded the partition's state in time.
+pub(crate) fn drop_idle(response: &mut ShareFetchResponse, _: &ShareFetchRequest, _: &mut Side) {
+    for topic in &mut response.responses {
+        topic.partitions.retain(|one| {
+            (one.error_code, one.acknowledge_error_code) != (0, 0)
+                || !one.acquired_records.is_empty()
+        });
+    }
+    response.responses.retain(|topic| !topic.partitions.is_empty());
 }
 
 impl Generator {
@@ -82,13 +101,19 @@ impl Generator {
             -1,
             -2,
             -3,
-            99,
+            9999,
         ])
     }
 
+    /// Picks a topic that a member may have subscribed to, or any other.
+    pub(crate) fn consumed_topic(&mut self) -> String {
+        if self.one_in(3) { self.pick(&FIXED_TOPICS).to_owned() } else { self.topic() }
+    }
+
     fn subscription(&mut self) -> Option<Vec<String>> {
+        let [a, b] = FIXED_TOPICS;
         let names: [Option<&[&str]>; 6] =
-            [Some(&["a"]), Some(&["a", "b"]), Some(&["b"]), Some(&["nosuch"]), Some(&[]), None];
+            [Some(&[a]), Some(&[a, b]), Some(&[b]), Some(&["missing"]), Some(&[]), None];
         let names = names[self.below(names.len())];
         names.map(|names| names.iter().map(|name| (*name).to_owned()).collect())
     }
@@ -97,7 +122,7 @@ impl Generator {
         let member_epoch = self.epoch();
         let joins = member_epoch == 0 && !self.one_in(6);
         let all = TopicIdPartitions { topic_id: OWN_PARTITIONS, partitions: Vec::new() };
-        let request = ConsumerGroupHeartbeatRequest {
+        let mut request = ConsumerGroupHeartbeatRequest {
             group_id: self.group_of(CONSUMERS),
             member_id: self.member(),
             member_epoch,
@@ -120,12 +145,28 @@ impl Generator {
                 false => self.pick(&[true, true, true, false]).then(|| vec![all]),
             },
         };
+        // A client is static either always or never.
+        if member_epoch == 0 && request.instance_id.as_deref() != Some("") {
+            request.instance_id = (request.member_id == "m3").then(|| "i".to_owned());
+        }
+        // Only the range assignor prescribes which member gets which partition.
+        if joins {
+            request.server_assignor.get_or_insert_with(|| "range".to_owned());
+        }
+        // In v0 the broker would generate the ID, whose random order decides the assignment.
+        self.next_version = request.member_id.is_empty().then_some(1);
         self.request_with_hooks::<ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse>(
             request,
             true,
             |request, side| {
                 let (group, member) = (&request.group_id, &request.member_id);
                 resolve_epoch(group, member, &mut request.member_epoch, side);
+                // Kafka refuses a static member that rejoins under its own member ID. Weir admits it,
+                // because a fenced member does that.
+                let is_member = side.member_states.contains_key(&(group.clone(), member.clone()));
+                request
+                    .instance_id
+                    .take_if(|id| is_member && request.member_epoch == 0 && !id.is_empty());
                 let is_own = |all: &Vec<TopicIdPartitions>| {
                     all.first().is_some_and(|first| first.topic_id == OWN_PARTITIONS)
                 };
@@ -137,8 +178,11 @@ impl Generator {
             |response, request, side| {
                 if response.error_code == 0 {
                     let member = response.member_id.as_ref().unwrap_or(&request.member_id);
-                    let reported =
-                        record_epoch(&request.group_id, member, response.member_epoch, side);
+                    let reported = record_epoch(
+                        (&request.group_id, member),
+                        (request.member_epoch, response.member_epoch),
+                        side,
+                    );
                     if let (Some(reported), Some(assigned)) = (reported, &response.assignment) {
                         reported.partitions.clone_from(&assigned.topic_partitions);
                     }
@@ -150,7 +194,7 @@ impl Generator {
     pub(crate) fn share_heartbeat(&mut self) -> TestRequest {
         let member_epoch = self.epoch();
         let joins = member_epoch == 0 && !self.one_in(6);
-        let request = ShareGroupHeartbeatRequest {
+        let mut request = ShareGroupHeartbeatRequest {
             group_id: self.group_of(SHARERS),
             member_id: self.member(),
             member_epoch,
@@ -161,6 +205,15 @@ impl Generator {
                 None
             },
         };
+        // Kafka assigns a topic that is new to the group at a heartbeat that depends on timing, and
+        // each assignor divides a topic among several members in its own way.
+        let own = ["m1", "m2"].iter().position(|member| *member == request.member_id);
+        let own = own.filter(|_| request.group_id == SHARERS).map(|at| FIXED_TOPICS[at]);
+        for topic in request.subscribed_topic_names.iter_mut().flatten() {
+            if Some(topic.as_str()) != own {
+                topic.insert_str(0, "missing-");
+            }
+        }
         self.request_with_hooks::<ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse>(
             request,
             true,
@@ -170,12 +223,8 @@ impl Generator {
             },
             |response, request, side| {
                 if response.error_code == 0 {
-                    record_epoch(
-                        &request.group_id,
-                        &request.member_id,
-                        response.member_epoch,
-                        side,
-                    );
+                    let epochs = (request.member_epoch, response.member_epoch);
+                    record_epoch((&request.group_id, &request.member_id), epochs, side);
                 }
             },
         )
@@ -186,14 +235,18 @@ impl Generator {
         let joins = member_epoch == 0 && !self.one_in(6);
         let subtopology = Subtopology {
             subtopology_id: "0".to_owned(),
-            source_topics: vec!["a".to_owned()],
+            source_topics: vec![ONE_PARTITION.to_owned()],
             ..Default::default()
         };
         let epoch = self.pick(&[0, 0, 0, 0, -1]);
         let tasks = |has: bool| has.then(Vec::new);
         let request = StreamsGroupHeartbeatRequest {
             group_id: self.group_of(STREAMS),
-            member_id: self.member(),
+            member_id: if joins {
+                self.pick(&["m1", "m1", "m2", "m2", ""]).to_owned()
+            } else {
+                self.member()
+            },
             member_epoch,
             rebalance_timeout_ms: joins.then_some(REBALANCE_TIMEOUT_MS),
             topology: joins.then(|| Topology { epoch, subtopologies: vec![subtopology] }),
@@ -220,7 +273,11 @@ impl Generator {
             |response, request, side| {
                 if response.error_code == 0 {
                     let (group, member) = (&request.group_id, &request.member_id);
-                    let reported = record_epoch(group, member, response.member_epoch, side);
+                    let reported = record_epoch(
+                        (group, member),
+                        (request.member_epoch, response.member_epoch),
+                        side,
+                    );
                     if let (Some(reported), Some(tasks)) = (reported, &response.active_tasks) {
                         reported.tasks.clone_from(tasks);
                     }
@@ -258,7 +315,7 @@ impl Generator {
     pub(crate) fn offsets_of_members(&mut self) -> TestRequest {
         let (group_id, member_id) = (self.group_of(CONSUMERS), self.member());
         let epoch =
-            self.pick(&[CURRENT_EPOCH, CURRENT_EPOCH, CURRENT_EPOCH, PREVIOUS_EPOCH, -1, 0, 99]);
+            self.pick(&[CURRENT_EPOCH, CURRENT_EPOCH, CURRENT_EPOCH, PREVIOUS_EPOCH, -1, 0, 9999]);
         if self.one_in(2) {
             let topics = self.offset_topics();
             let group = OffsetFetchGroup {
@@ -280,9 +337,6 @@ impl Generator {
                     for group in &mut request.groups {
                         let member = group.member_id.clone().unwrap_or_default();
                         resolve_epoch(&group.group_id, &member, &mut group.member_epoch, side);
-                        for topic in group.topics.iter_mut().flatten() {
-                            topic.topic_id = resolve_topic_id(topic.topic_id, side);
-                        }
                     }
                 },
                 |_, _, _| {},
@@ -294,7 +348,7 @@ impl Generator {
             committed_leader_epoch: None,
             committed_metadata: None,
         };
-        let name = self.topic();
+        let name = self.consumed_topic();
         let topic_id = super::requests::placeholder(&name);
         let topic = OffsetCommitTopic { name, topic_id, partitions: vec![partition] };
         let request = OffsetCommitRequest {
@@ -310,10 +364,6 @@ impl Generator {
             |request, side| {
                 let (group, member) = (&request.group_id, &request.member_id);
                 resolve_epoch(group, member, &mut request.generation_id, side);
-                request
-                    .topics
-                    .iter_mut()
-                    .for_each(|t| t.topic_id = resolve_topic_id(t.topic_id, side));
             },
             |_, _, _| {},
         )
@@ -328,7 +378,8 @@ impl Generator {
                     partitions: g.named(
                         2,
                         |g| AlterShareOffsetsPartition {
-                            partition_index: g.partition(),
+                            // Kafka fails the whole request on a negative partition.
+                            partition_index: g.partition().max(0),
                             start_offset: g.pick(&[0, 1, 5]),
                         },
                         |partition| partition.partition_index.to_string(),
@@ -346,8 +397,9 @@ impl Generator {
             }
             _ => {
                 let topic = |g: &mut Self| ShareOffsetsTopic {
-                    topic_name: g.topic(),
-                    partitions: g.partitions(),
+                    topic_name: g.consumed_topic(),
+                    // Kafka never responds if an existing topic lacks the partition.
+                    partitions: vec![g.pick(&[0, 0, 0, -1])],
                 };
                 let topics = self.named(2, topic, |topic| topic.topic_name.clone());
                 let topics = (!self.one_in(3)).then_some(topics);
@@ -362,7 +414,9 @@ impl Generator {
     /// Generates share session requests, including acknowledgements of records that were never
     /// acquired.
     pub(crate) fn share_session(&mut self) -> TestRequest {
-        let (group_id, member_id) = (Some(self.group_of(SHARERS)), Some(self.member()));
+        // Kafka reports a partition without state at a fetch that depends on timing, so the
+        // partitions either have state or do not exist.
+        let (group_id, member_id) = (Some(SHARERS.to_owned()), Some(self.member()));
         let share_session_epoch = self.pick(&[0, 0, 1, 2, -1, -2, 7]);
         let describe = |g: &mut Self| AcknowledgementBatch {
             first_offset: g.pick(&[0, 3, -1]),
@@ -374,9 +428,9 @@ impl Generator {
             partition_index: self.partition(),
             acknowledgement_batches: if has_said { vec![describe(self)] } else { Vec::new() },
         };
-        let topic = self.topic();
+        let topic = self.pick(&[FIXED_TOPICS[0], FIXED_TOPICS[1], "missing"]);
         let topics = vec![ShareFetchTopic {
-            topic_id: super::requests::placeholder(&topic),
+            topic_id: super::requests::placeholder(topic),
             partitions: vec![partition],
         }];
         if self.one_in(2) {
@@ -387,17 +441,7 @@ impl Generator {
                 topics,
                 ..Default::default()
             };
-            return self.request_with_hooks::<ShareAcknowledgeRequest, ShareAcknowledgeResponse>(
-                request,
-                true,
-                |request, side| {
-                    request
-                        .topics
-                        .iter_mut()
-                        .for_each(|t| t.topic_id = resolve_topic_id(t.topic_id, side));
-                },
-                |_, _, _| {},
-            );
+            return self.plain::<_, ShareAcknowledgeResponse>(request, true);
         }
         let request = ShareFetchRequest {
             group_id,
@@ -409,16 +453,6 @@ impl Generator {
             topics,
             ..Default::default()
         };
-        self.request_with_hooks::<ShareFetchRequest, ShareFetchResponse>(
-            request,
-            true,
-            |request, side| {
-                request
-                    .topics
-                    .iter_mut()
-                    .for_each(|t| t.topic_id = resolve_topic_id(t.topic_id, side));
-            },
-            |_, _, _| {},
-        )
+        self.request_with_hooks(request, true, |_, _| {}, drop_idle)
     }
 }

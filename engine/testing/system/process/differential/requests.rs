@@ -6,17 +6,40 @@ use runtime::random::Random;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use wire::messages::*;
-use wire::{ApiKey, header, produce};
+use wire::primitives::Reader;
+use wire::{ApiKey, produce};
 
 /// A generated request that is sent to both clusters.
 pub(crate) struct TestRequest {
-    pub(crate) api: String,
-    /// A description of the request, for reports and for matching known differences.
-    pub(crate) shown: String,
+    pub(crate) api: ApiKey,
+    pub(crate) version: i16,
     /// Whether the request may change state. Such a request is not repeated when the responses
     /// differ.
     pub(crate) mutates: bool,
-    pub(crate) send: Box<dyn Fn(&mut Side) -> String>,
+    pub(crate) send: Box<dyn Fn(&mut Side) -> Exchange + Sync>,
+}
+
+/// The `{:#?}` forms of a request as one cluster received it, and of the response.
+pub(crate) struct Exchange {
+    pub(crate) request: String,
+    pub(crate) response: String,
+}
+
+/// A Produce request for one topic. The codec has no message type for this API.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ProduceRequest {
+    pub(crate) transactional_id: Option<String>,
+    pub(crate) acks: i16,
+    pub(crate) topic: String,
+    pub(crate) partitions: Vec<ProducePartition>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ProducePartition {
+    pub(crate) partition: i32,
+    /// Describes `records` for the conditions of exceptions.
+    pub(crate) is_zstd: bool,
+    pub(crate) records: Vec<u8>,
 }
 
 type Versions = BTreeMap<i16, (i16, i16)>;
@@ -24,10 +47,14 @@ type Versions = BTreeMap<i16, (i16, i16)>;
 pub(crate) struct Generator {
     random: Random,
     versions: Versions,
+    /// If this is set, the next request has this version instead of a random one.
+    pub(crate) next_version: Option<i16>,
 }
 
 /// This text is sent as "café" in Latin-1, which is not UTF-8.
 pub(crate) const NOT_UTF8: &str = "caf~";
+/// The position of the byte of a batch that has the compression type.
+const COMPRESSION_AT: usize = 22;
 const TOPICS: [&str; 12] =
     ["a", "b", "c", "a", "b", "c", "x.y", "x_y", "nosuch", "__consumer_offsets", "", "not valid!"];
 const GROUPS: [&str; 6] = ["g", "h", "g", "h", "rare", ""];
@@ -39,16 +66,7 @@ const SETTINGS: [(&str, &[&str]); 24] = [
     ("retention.bytes", &["1000", "-1", "-2", "1.5"]),
     (
         "cleanup.policy",
-        &[
-            "compact",
-            "delete",
-            "compact,delete",
-            "delete,compact",
-            "compact, delete",
-            "none",
-            "",
-            "Compact",
-        ],
+        &["compact", "delete", "compact,delete", "delete,compact", "none", "", "Compact"],
     ),
     ("max.message.bytes", &["0", "1", "1048588", "-1", "2147483648"]),
     ("segment.bytes", &["1048576", "14", "2097152"]),
@@ -92,6 +110,7 @@ const BROKER_SETTINGS: [&str; 12] = [
     "log.retention.minutes",
 ];
 
+/// The topic ID that stands for this topic in a request until it is sent to a cluster.
 pub(crate) fn placeholder(name: &str) -> TopicId {
     let mut id = [0xee; 16];
     for (place, byte) in name.bytes().take(15).enumerate() {
@@ -100,14 +119,11 @@ pub(crate) fn placeholder(name: &str) -> TopicId {
     TopicId(id)
 }
 
-/// Maps a placeholder topic ID to this cluster's ID of that topic.
-pub(crate) fn resolve_topic_id(id: TopicId, side: &Side) -> TopicId {
-    let found = side.topics.iter().find(|(name, _)| placeholder(name) == id);
-    found.map_or(id, |(_, (id, _))| *id)
-}
-
-fn key_of(side_key: ApiKey) -> i16 {
-    side_key as i16
+/// Replaces every occurrence of `from` by `to`, which has the same length.
+fn replace_bytes(bytes: &mut [u8], from: &[u8], to: &[u8]) {
+    while let Some(at) = bytes.windows(from.len()).position(|window| window == from) {
+        bytes[at..at + to.len()].copy_from_slice(to);
+    }
 }
 
 impl Generator {
@@ -116,7 +132,8 @@ impl Generator {
             let (our_low, our_high) = ours.get(key)?;
             Some((*key, (*low.max(our_low), *high.min(our_high))))
         };
-        Self { random: Random::new(seed), versions: theirs.iter().filter_map(both).collect() }
+        let versions = theirs.iter().filter_map(both).collect();
+        Self { random: Random::new(seed), versions, next_version: None }
     }
 
     pub(crate) fn below(&mut self, bound: usize) -> usize {
@@ -132,8 +149,10 @@ impl Generator {
     }
 
     pub(crate) fn version(&mut self, key: ApiKey) -> i16 {
-        let (low, high) = self.versions[&key_of(key)];
-        low + self.below((high - low + 1) as usize) as i16
+        let (low, high) = self.versions[&(key as i16)];
+        self.next_version
+            .take()
+            .unwrap_or_else(|| low + self.below((high - low + 1) as usize) as i16)
     }
 
     pub(crate) fn topic(&mut self) -> String {
@@ -141,7 +160,8 @@ impl Generator {
         if self.one_in(60) { "n".repeat(250) } else { name.to_owned() }
     }
 
-    /// Picks a topic that is not internal, for requests that delete or alter it.
+    /// Picks a topic that is not internal, for requests that delete or alter it, or that would
+    /// count the records that each broker writes for itself.
     pub(crate) fn user_topic(&mut self) -> String {
         let topic = self.topic();
         if topic.starts_with("__") { "a".to_owned() } else { topic }
@@ -186,9 +206,14 @@ impl Generator {
         (name.to_owned(), (!self.one_in(15)).then(|| value.to_owned()))
     }
 
-    /// Generates the next request, choosing its API by weight.
-    pub(crate) fn next(&mut self) -> TestRequest {
-        let makers: [(usize, fn(&mut Self) -> TestRequest); 43] = [
+    /// Generates the next request, and those that must follow it at once.
+    pub(crate) fn next(&mut self) -> Vec<TestRequest> {
+        if self.one_in(35) { self.rebalance() } else { vec![self.single()] }
+    }
+
+    /// Generates a request, choosing its API by weight.
+    fn single(&mut self) -> TestRequest {
+        let makers: [(usize, fn(&mut Self) -> TestRequest); 42] = [
             (8, Self::create_topics),
             (3, Self::delete_topics),
             (3, Self::create_partitions),
@@ -207,7 +232,6 @@ impl Generator {
             (4, Self::describe_groups),
             (3, Self::list_groups),
             (3, Self::find_coordinator),
-            (5, Self::join_group),
             (4, Self::sync_group),
             (3, Self::heartbeat),
             (3, Self::leave_group),
@@ -244,60 +268,52 @@ impl Generator {
         unreachable!("the weights add up")
     }
 
+    /// `resolve` replaces the request's placeholders by what the cluster has assigned, and `after`
+    /// records what the response assigns, or removes what depends on timing.
     pub(crate) fn request_with_hooks<
-        Q: Message + Debug + Clone + 'static,
+        Q: Message + Debug + Clone + Sync + 'static,
         A: Message + Debug + 'static,
     >(
         &mut self,
         request: Q,
-        changes: bool,
+        mutates: bool,
         resolve: fn(&mut Q, &Side),
-        after: fn(&A, &Q, &mut Side),
+        after: fn(&mut A, &Q, &mut Side),
     ) -> TestRequest {
         let version = self.version(Q::KEY);
-        let shown = format!("v{version} {request:?}");
-        let ask = move |side: &mut Side| {
-            let mut request = request.clone();
+        let send = move |side: &mut Side| {
+            let (mut request, mut body) = (request.clone(), Vec::new());
             resolve(&mut request, side);
-            for _ in 0..40 {
-                let mut frame =
-                    side.client.frame(Q::KEY, version, |out| request.encode(out, version));
-                while let Some(at) = frame.windows(4).position(|text| text == NOT_UTF8.as_bytes()) {
-                    frame[at + 3] = 0xe9;
-                }
-                side.client.send(&frame);
-                let Some(payload) = side.client.receive() else {
-                    side.reconnect();
-                    return "closed".to_owned();
-                };
-                let (_, mut body) =
-                    header::read_response_header(&payload, Q::KEY, version).unwrap();
-                match A::decode(&mut body, version) {
-                    Ok(response) => {
-                        let text = format!("{response:#?}");
-                        // Retry as clients do on NOT_LEADER_OR_FOLLOWER,
-                        // COORDINATOR_LOAD_IN_PROGRESS and CONCURRENT_TRANSACTIONS.
-                        if [6, 14, 51].iter().all(|e| !text.contains(&format!("error_code: {e},")))
-                        {
-                            after(&response, &request, side);
-                            return text;
-                        }
-                        std::thread::sleep(std::time::Duration::from_millis(50));
-                    }
-                    Err(error) => return format!("not readable: {error}"),
-                }
+            request.encode(&mut body, version);
+            for (name, (id, _)) in &side.topics {
+                replace_bytes(&mut body, &placeholder(name).0, &id.0);
             }
-            "never ready".to_owned()
+            // Decoding drops the fields that this version lacks.
+            let sent = Q::decode(&mut Reader::new(&body), version);
+            let sent = format!("{:#?}", sent.as_ref().unwrap_or(&request));
+            replace_bytes(&mut body, NOT_UTF8.as_bytes(), b"caf\xe9");
+            for _ in 0..200 {
+                let response = side.exchange(Q::KEY, version, &body, |side, mut reader| {
+                    let mut response = A::decode(&mut reader, version)?;
+                    after(&mut response, &request, side);
+                    Ok(format!("{response:#?}"))
+                });
+                // Retry as clients do on NOT_LEADER_OR_FOLLOWER, COORDINATOR_LOAD_IN_PROGRESS and
+                // CONCURRENT_TRANSACTIONS.
+                if [6, 14, 51].iter().all(|e| !response.contains(&format!("error_code: {e},"))) {
+                    return Exchange { request: sent, response };
+                }
+                std::thread::sleep(std::time::Duration::from_millis(50));
+            }
+            Exchange { request: sent, response: "never ready".to_owned() }
         };
-        TestRequest {
-            api: Q::KEY.api().name.to_owned(),
-            shown,
-            mutates: changes,
-            send: Box::new(ask),
-        }
+        TestRequest { api: Q::KEY, version, mutates, send: Box::new(send) }
     }
 
-    pub(crate) fn plain<Q: Message + Debug + Clone + 'static, A: Message + Debug + 'static>(
+    pub(crate) fn plain<
+        Q: Message + Debug + Clone + Sync + 'static,
+        A: Message + Debug + 'static,
+    >(
         &mut self,
         request: Q,
         changes: bool,
@@ -337,7 +353,9 @@ impl Generator {
                     .collect(),
             }
         });
-        let validate_only = self.one_in(4);
+        // Kafka would create both topics, although their names collide.
+        let collides = ["x.y", "x_y"].iter().all(|name| topics.iter().any(|t| t.name == *name));
+        let validate_only = collides || self.one_in(4);
         let request = CreateTopicsRequest { topics, timeout_ms: 10_000, validate_only };
         self.plain::<_, CreateTopicsResponse>(request, true)
     }
@@ -354,16 +372,7 @@ impl Generator {
         });
         let topic_names = self.some(3, Self::user_topic);
         let request = DeleteTopicsRequest { topics, topic_names, timeout_ms: 10_000 };
-        self.request_with_hooks::<_, DeleteTopicsResponse>(
-            request,
-            true,
-            |request, side| {
-                for topic in &mut request.topics {
-                    topic.topic_id = resolve_topic_id(topic.topic_id, side);
-                }
-            },
-            |_, _, _| {},
-        )
+        self.plain::<_, DeleteTopicsResponse>(request, true)
     }
 
     pub(crate) fn create_partitions(&mut self) -> TestRequest {
@@ -401,23 +410,14 @@ impl Generator {
             include_cluster_authorized_operations: self.one_in(4),
             include_topic_authorized_operations: self.one_in(4),
         };
-        let mut asked = self.request_with_hooks::<MetadataRequest, MetadataResponse>(
-            request,
-            false,
-            |request, side| {
-                for topic in request.topics.iter_mut().flatten() {
-                    topic.topic_id = resolve_topic_id(topic.topic_id, side);
-                }
-            },
-            |_, _, _| {},
-        );
+        let asked = self.plain::<_, MetadataResponse>(request, false);
         // Topic IDs need v10, and a null topic list needs v1. Use another request if this one
         // cannot be encoded.
-        let version = asked.shown.split(' ').next().map_or(0, |v| v[1..].parse::<i16>().unwrap());
-        if by_id && version < 10 || version == 0 {
-            asked = self.describe_cluster();
+        if by_id && asked.version < 10 || asked.version == 0 {
+            self.describe_cluster()
+        } else {
+            asked
         }
-        asked
     }
 
     pub(crate) fn describe_configs(&mut self) -> TestRequest {
@@ -433,13 +433,17 @@ impl Generator {
                 DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
             return self.plain::<_, DescribeConfigsResponse>(request, false);
         }
-        let resources = self.some(2, |g| {
+        let mut resources = self.some(2, |g| {
             let resource_name = g.topic();
             let names = SETTINGS.map(|(name, _)| name);
             let configuration_keys = g.one_in(2).then(|| g.some(3, |g| g.pick(&names).to_owned()));
             let resource_type = g.pick(&[2, 2, 2, 2, 2, 2, 3]);
             DescribeConfigsResource { resource_type, resource_name, configuration_keys }
         });
+        // An unknown type makes Kafka refuse the other resources too.
+        if resources.iter().any(|resource| resource.resource_type == 3) {
+            resources.truncate(1);
+        }
         let request = DescribeConfigsRequest {
             resources,
             include_synonyms: self.one_in(2),
@@ -458,7 +462,9 @@ impl Generator {
                 IncrementalConfig { name, config_operation, value }
             }),
         });
-        let validate_only = self.one_in(4);
+        // An unknown operation makes Kafka alone refuse the other resources too.
+        let is_unknown = resources.iter().flat_map(|r| &r.configs).any(|c| c.config_operation == 4);
+        let validate_only = is_unknown || self.one_in(4);
         let request = IncrementalAlterConfigsRequest { resources, validate_only };
         self.plain::<_, IncrementalAlterConfigsResponse>(request, true)
     }
@@ -478,114 +484,49 @@ impl Generator {
         self.plain::<_, AlterConfigsResponse>(request, true)
     }
 
-    pub(crate) fn batch(&mut self, producer: Option<Producer>) -> Vec<u8> {
+    fn batch(&mut self) -> Vec<u8> {
         let mut builder = BatchBuilder::default();
         let base = 1_700_000_000_000 + self.below(1000) as i64 * 1000;
         builder.begin(base);
-        if let Some(producer) = producer {
-            builder.set_producer(producer, 0, true);
-        }
         for n in 0..1 + self.below(4) as i64 {
             let key = (!self.one_in(4)).then(|| vec![b'k', self.below(3) as u8]);
             builder.push(base + n * 10, key.as_deref(), Some(b"value"), &[]);
         }
         let mut batch = builder.finish(self.pick(&Compression::ALL)).to_vec();
-        if producer.is_none() {
-            match self.below(24) {
-                0 => batch.truncate(batch.len() - 1),
-                1 => {
-                    let at = self.below(batch.len());
-                    batch[at] ^= 1;
-                }
-                2 => batch.clear(),
-                3 => batch.extend(batch.clone()),
-                4 => batch[16] = 1,
-                _ => {}
+        match self.below(24) {
+            0 => batch.truncate(batch.len() - 1),
+            1 => {
+                let at = self.below(batch.len());
+                // An unknown compression type makes Kafka fail the other partitions too.
+                batch[if at == COMPRESSION_AT { at + 1 } else { at }] ^= 1;
             }
+            2 => batch.clear(),
+            3 => batch.extend(batch.clone()),
+            4 => batch[16] = 1,
+            _ => {}
         }
         batch
     }
 
     pub(crate) fn produce(&mut self) -> TestRequest {
-        let topic = self.topic();
-        let acks = self.pick(&[1, -1, -1, 1, 2, -2]);
-        let batches: BTreeMap<i32, Vec<u8>> =
-            self.some(3, |g| (g.partition(), g.batch(None))).into_iter().collect();
-        let (low, high) = self.versions[&key_of(ApiKey::Produce)];
-        // From v13 on, topics are identified by ID.
-        let version = low + self.below((high.min(12) - low + 1) as usize) as i16;
-        let shown = format!("v{version} acks={acks} {topic:?} {batches:02x?}");
-        let ask = move |side: &mut Side| {
-            let frame = side.client.frame(ApiKey::Produce, version, |out| {
-                let batches = batches.iter().map(|(partition, batch)| (*partition, &batch[..]));
-                let name = model::TopicRef::Name(&topic);
-                produce::put_request(out, version, acks, 10_000, name, batches);
-            });
-            side.client.send(&frame);
-            let Some(payload) = side.client.receive() else {
-                side.reconnect();
-                return "closed".to_owned();
-            };
-            let (_, body) =
-                header::read_response_header(&payload, ApiKey::Produce, version).unwrap();
-            let mut lines = Vec::new();
-            let read = produce::read_response(body, version, |_, partition, error, base| {
-                lines.push(format!(
-                    "{{\n partition: {partition},\n error_code: {},\n base: {base},\n}},",
-                    error.code()
-                ));
-            });
-            match read {
-                Ok(_) => format!("Produced {{\n partitions: [\n{}\n],\n}}", lines.join("\n")),
-                Err(error) => format!("not readable: {error}"),
-            }
+        let (topic, acks) = (self.topic(), self.pick(&[1, -1, -1, 1, 2, -2]));
+        let partition = |g: &mut Self| {
+            let records = g.batch();
+            let is_zstd = records.get(COMPRESSION_AT) == Some(&4);
+            ProducePartition { partition: g.partition(), is_zstd, records }
         };
-        TestRequest { api: "Produce".to_owned(), shown, mutates: true, send: Box::new(ask) }
+        let mut partitions = self.named(3, partition, |one| one.partition.to_string());
+        partitions.truncate(self.pick(&[1, 1, 1, 2, 0, 3]));
+        // From v13 on, topics are identified by ID.
+        let version = self.version(ApiKey::Produce).min(12);
+        ProduceRequest { transactional_id: None, acks, topic, partitions }.at(version)
     }
 
     pub(crate) fn transactional_produce(&mut self) -> TestRequest {
-        let (topic, id) = (self.topic(), self.pick(&["t1", "t2"]).to_owned());
-        let partition = self.partition();
-        let marks = self.batch(Some(Producer { id: ProducerId(1), epoch: 0 })).len();
-        let version = 9;
-        let shown = format!("v{version} transactional {id} {topic:?} {partition} {marks}");
-        let ask = move |side: &mut Side| {
-            let Some((producer, epoch)) = side.producers.get(&id).copied() else {
-                return "no producer".to_owned();
-            };
-            let mut builder = BatchBuilder::default();
-            builder.begin(1_700_000_000_000);
-            builder.set_producer(Producer { id: ProducerId(producer), epoch }, 0, true);
-            builder.push(1_700_000_000_000, Some(b"k"), Some(b"in a transaction"), &[]);
-            let batch = builder.finish(Compression::None).to_vec();
-            let frame = side.client.frame(ApiKey::Produce, version, |out| {
-                let mut plain = Vec::new();
-                let name = model::TopicRef::Name(&topic);
-                let batches = std::iter::once((partition, &batch[..]));
-                produce::put_request(&mut plain, version, -1, 10_000, name, batches);
-                // The request starts with a null transactional ID of one byte. Replace it with the
-                // real ID.
-                out.push(id.len() as u8 + 1);
-                out.extend_from_slice(id.as_bytes());
-                out.extend_from_slice(&plain[1..]);
-            });
-            side.client.send(&frame);
-            let Some(payload) = side.client.receive() else {
-                side.reconnect();
-                return "closed".to_owned();
-            };
-            let (_, body) =
-                header::read_response_header(&payload, ApiKey::Produce, version).unwrap();
-            let mut text = String::new();
-            let _ = produce::read_response(body, version, |_, partition, error, base| {
-                text += &format!(
-                    "Produced {{\n partition: {partition},\n error_code: {},\n base: {base},\n}}",
-                    error.code()
-                );
-            });
-            text
-        };
-        TestRequest { api: "Produce".to_owned(), shown, mutates: true, send: Box::new(ask) }
+        let transactional_id = Some(self.pick(&["t1", "t2"]).to_owned());
+        let partitions =
+            vec![ProducePartition { partition: self.partition(), ..Default::default() }];
+        ProduceRequest { transactional_id, acks: -1, topic: self.topic(), partitions }.at(9)
     }
 
     pub(crate) fn delete_records(&mut self) -> TestRequest {
@@ -602,7 +543,7 @@ impl Generator {
 
     pub(crate) fn list_offsets(&mut self) -> TestRequest {
         let topic = |g: &mut Self| ListOffsetsTopic {
-            name: g.topic(),
+            name: g.user_topic(),
             partitions: g.some(2, |g| ListOffsetsPartition {
                 partition_index: g.partition(),
                 current_leader_epoch: g.pick(&[None, None, None, None, Some(LeaderEpoch(90))]),
@@ -621,7 +562,7 @@ impl Generator {
 
     pub(crate) fn offset_for_leader_epoch(&mut self) -> TestRequest {
         let topics = self.some(2, |g| OffsetForLeaderTopic {
-            topic: g.topic(),
+            topic: g.user_topic(),
             partitions: g.some(2, |g| OffsetForLeaderPartition {
                 partition: g.partition(),
                 current_leader_epoch: g.pick(&[None, None, None, Some(LeaderEpoch(90))]),
@@ -672,8 +613,13 @@ impl Generator {
     }
 
     pub(crate) fn describe_topic_partitions(&mut self) -> TestRequest {
+        let mut topics = self.some(3, |g| TopicPartitionsTopic { name: g.topic() });
+        // An empty name makes Kafka fail the other topics too.
+        if topics.iter().any(|topic| topic.name.is_empty()) {
+            topics.truncate(1);
+        }
         let request = DescribeTopicPartitionsRequest {
-            topics: self.some(3, |g| TopicPartitionsTopic { name: g.topic() }),
+            topics,
             response_partition_limit: self.pick(&[2000, 1, 2]),
             cursor: self.one_in(3).then(|| TopicPartitionsCursor {
                 topic_name: self.topic(),
@@ -810,5 +756,42 @@ impl Generator {
                 self.plain::<_, ListConfigResourcesResponse>(request, false)
             }
         }
+    }
+}
+
+impl ProduceRequest {
+    /// A transactional request needs a flexible version, and gets one record for each partition.
+    pub(crate) fn at(self, version: i16) -> TestRequest {
+        let send = move |side: &mut Side| {
+            let (mut request, mut body) = (self.clone(), Vec::new());
+            if let Some(id) = &self.transactional_id {
+                let (id, epoch) = side.producers.get(id).copied().unwrap_or((4_000_000, 0));
+                let mut builder = BatchBuilder::default();
+                builder.begin(1_700_000_000_000);
+                builder.set_producer(Producer { id: ProducerId(id), epoch }, 0, true);
+                builder.push(1_700_000_000_000, Some(b"k"), Some(b"in a transaction"), &[]);
+                let batch = builder.finish(Compression::None);
+                request.partitions.iter_mut().for_each(|one| one.records = batch.to_vec());
+            }
+            let batches = request.partitions.iter().map(|one| (one.partition, &one.records[..]));
+            let name = model::TopicRef::Name(&self.topic);
+            produce::put_request(&mut body, version, self.acks, 10_000, name, batches);
+            if let Some(id) = &self.transactional_id {
+                // The request starts with a null transactional ID of one byte.
+                body.splice(..1, [id.len() as u8 + 1].into_iter().chain(id.bytes()));
+            }
+            let response = side.exchange(ApiKey::Produce, version, &body, |_, reader| {
+                let mut text = "Produced {\npartitions: [\n".to_owned();
+                produce::read_response(reader, version, |_, partition, error, base| {
+                    let code = error.code();
+                    text += &format!(
+                        "{{\npartition: {partition},\nerror_code: {code},\nbase: {base},\n}},\n"
+                    );
+                })?;
+                Ok(text + "],\n}")
+            });
+            Exchange { request: format!("{request:#?}"), response }
+        };
+        TestRequest { api: ApiKey::Produce, version, mutates: true, send: Box::new(send) }
     }
 }

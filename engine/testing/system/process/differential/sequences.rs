@@ -1,13 +1,8 @@
 //! Sequences of requests on a fresh topic and group, for behaviour that only shows after several
 //! steps.
 
-use super::requests::{Generator, NOT_UTF8, TestRequest, placeholder, resolve_topic_id};
+use super::requests::{Generator, NOT_UTF8, TestRequest, placeholder};
 use wire::messages::*;
-
-/// The prefix of the description of each request in a multi-request scenario. An entry of
-/// differences.toml accepts a difference in such a request only if its `request` field is set and
-/// matches.
-pub(crate) const IN_SEQUENCE: &str = "in a sequence: ";
 
 impl Generator {
     /// Generates a multi-request scenario that creates a topic, commits an offset, removes the
@@ -53,9 +48,6 @@ impl Generator {
         steps.push(self.plain::<_, DeleteGroupsResponse>(delete_group.clone(), true));
         steps.push(self.plain::<_, DeleteGroupsResponse>(delete_group, true));
         steps.push(self.plain::<_, DeleteTopicsResponse>(delete_topic, true));
-        for step in &mut steps {
-            step.shown.insert_str(0, IN_SEQUENCE);
-        }
         steps
     }
 
@@ -69,33 +61,23 @@ impl Generator {
             topics: vec![topic],
             ..Default::default()
         };
-        self.request_with_hooks::<_, OffsetCommitResponse>(
-            commit,
-            true,
-            |request, side| {
-                request.topics[0].topic_id = resolve_topic_id(request.topics[0].topic_id, side)
-            },
-            |_, _, _| {},
-        )
+        self.plain::<_, OffsetCommitResponse>(commit, true)
     }
 
     /// Sets, appends to or subtracts from a list-valued setting, and reads the result.
-    fn change_a_list(&mut self, topic: &str, may_repeat: bool) -> [TestRequest; 2] {
+    fn change_a_list(&mut self, topic: &str, is_last: bool) -> [TestRequest; 2] {
         let policies = ["compact", "delete", "compact,delete", "delete, compact", "delete,delete"];
-        let replicas = ["0:1", "0:1,1:1", "1:1, 0:1", "*", "0", "0:1,0:1"];
+        let replicas = ["0:1", "0:1,1:1", "*", "0", "1:1, 0:1", "0:1,0:1"];
         let (name, values) = self.pick(&[
             ("cleanup.policy", &policies[..]),
             ("leader.replication.throttled.replicas", &replicas),
         ]);
-        // The last value repeats an element. Kafka hides the repetition but stores it, which would
-        // affect a later subtraction.
-        let values = &values[..values.len() - usize::from(!may_repeat)];
+        // The last two values have a space or repeat an element. Kafka hides both but stores them,
+        // which affects appending and subtracting, so they are only set, and only as the last step.
+        let config_operation = self.pick(&[0, 2, 3]);
+        let values = &values[..values.len() - if is_last && config_operation == 0 { 0 } else { 2 }];
         let (name, value) = (name.to_owned(), Some(self.pick(values).to_owned()));
-        let change = IncrementalConfig {
-            name: name.clone(),
-            config_operation: self.pick(&[0, 2, 3]),
-            value,
-        };
+        let change = IncrementalConfig { name: name.clone(), config_operation, value };
         let resource_name = topic.to_owned();
         let resource = IncrementalConfigsResource {
             resource_type: 2,
