@@ -195,7 +195,15 @@ impl InParts for DeleteTopicsRequest {
             if may(Operation::Describe) && !(permits.topic_exists)(&called) {
                 return None;
             }
-            (!permits.require_on_topic_or_cluster(Operation::Delete, &called)).then(|| {
+            // As in Kafka, a deletion by name also needs Describe, unless the cluster's ACLs allow it.
+            let is_hidden = name.is_some()
+                && !may(Operation::Describe)
+                && !permits.may_to_cluster(Operation::Delete);
+            let is_allowed = match is_hidden && may(Operation::Delete) {
+                true => permits.require(Operation::Describe, Kind::Topic, &called),
+                false => permits.require_on_topic_or_cluster(Operation::Delete, &called),
+            };
+            (!is_allowed).then(|| {
                 DeletableTopicResult {
                     // An unauthorized request by id must not reveal the topic's name.
                     name: (name.is_some() || may(Operation::Describe)).then(|| called.clone()),
