@@ -43,8 +43,10 @@ impl GroupCoordinator {
         described.group_state = group.state().to_owned();
         described.group_epoch = group.epoch;
         // An empty group has nothing to assign, so its assignment is never behind.
-        described.assignment_epoch =
-            if group.members.is_empty() { group.epoch } else { group.assignment_epoch };
+        described.assignment_epoch = match group.members.is_empty() {
+            true => group.epoch,
+            false => group.assignment_epoch,
+        };
         described.assignor_name = ASSIGNOR.to_owned();
         let members = group.members.iter().map(|(member_id, member)| DescribedShareMember {
             member_id: member_id.clone(),

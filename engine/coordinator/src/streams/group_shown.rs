@@ -27,8 +27,10 @@ impl GroupCoordinator {
         described.group_state = group.state().to_owned();
         described.group_epoch = group.epoch;
         // An empty group has nothing to assign, so its assignment is never behind.
-        described.assignment_epoch =
-            if group.members.is_empty() { group.epoch } else { group.assignment_epoch };
+        described.assignment_epoch = match group.members.is_empty() {
+            true => group.epoch,
+            false => group.assignment_epoch,
+        };
         described.topology = group.topology().map(topology);
         described.members = group.members.iter().map(|(id, one)| member(group, id, one)).collect();
         described

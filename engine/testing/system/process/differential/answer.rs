@@ -162,7 +162,7 @@ fn label(item: &Node) -> Option<String> {
             };
             // Only short member IDs, which the test chose, are the same on both clusters. Generated
             // IDs differ.
-            let is_chosen = |id: &String| id.len() < 12;
+            let is_chosen = |id: &String| id.len() < 12 && id != "None";
             // A topic that is identified by ID has an empty name.
             let named =
                 KEY_FIELDS.iter().filter_map(of).find(|name| name != "\"\"" && name != "None");

@@ -71,6 +71,8 @@ impl Side {
                 (0..*count).map(|index| format!("state.partitions[id of {name}][{index}]: there")),
             );
         }
+        // No request writes to the fixed topics.
+        all.extend(FIXED_TOPICS.map(|name| format!("state.empty_topics[id of {name}]: there")));
         let pending = self.members.iter().filter(|(_, (_, generation))| *generation < 0);
         all.extend(pending.map(|(group, _)| format!("state.pending_members[{group:?}]: there")));
         all.push(format!("state.weir_is_standalone: {}", !is_single_node_cluster()));

@@ -149,6 +149,10 @@ impl Generator {
         if member_epoch == 0 && request.instance_id.as_deref() != Some("") {
             request.instance_id = (request.member_id == "m3").then(|| "i".to_owned());
         }
+        // Weir raises the group epoch for a new member without topics, and Kafka does not.
+        if member_epoch == 0 && request.subscribed_topic_names.as_ref().is_some_and(Vec::is_empty) {
+            request.subscribed_topic_names = Some(vec!["missing".to_owned()]);
+        }
         // Only the range assignor prescribes which member gets which partition.
         if joins {
             request.server_assignor.get_or_insert_with(|| "range".to_owned());

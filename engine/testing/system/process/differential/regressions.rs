@@ -11,7 +11,7 @@ use crate::common::{BrokerExt, start_broker};
 use wire::messages::*;
 
 /// Parts of Kafka's responses to the requests below.
-const KAFKA_RESPONDS: [&str; 10] = [
+const KAFKA_RESPONDS: [&str; 11] = [
     r#"ConsumerGroupDescribe.groups["revokers"].members["m"].assignment.topic_partitions["fixed-a"].partitions[0]: 0"#,
     r#"ConsumerGroupDescribe.groups["gone-consumer"].assignment_epoch: first + 1"#,
     r#"ShareGroupDescribe.groups["gone-share"].assignment_epoch: first + 1"#,
@@ -22,6 +22,7 @@ const KAFKA_RESPONDS: [&str; 10] = [
     r#"DescribeConfigs.results[3 "fixed-a"].error_code: 42"#,
     r#"DescribeTopicPartitions.topics["fixed-b"].error_code: 29"#,
     "TxnOffsetCommit.topics[7m1pc3Npbmfu7u7u7u7u7g].partitions[0].error_code: 53",
+    r#"DeleteTopics.responses["fixed-b"].error_code: 29"#,
 ];
 
 impl Generator {
@@ -49,13 +50,16 @@ impl Generator {
                 { group_id: "gone-share", topics: [{ topic_name: "fixed-a", partitions: [{ start_offset: 0 }] }] };
             1 DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse { groups: [{ group_id: "gone-share" }] };
             3 CreateAclsRequest CreateAclsResponse { creations: [{ resource_type: 2, resource_name: "fixed-a", resource_pattern_type: 3,
-                principal: "User:some", host: "*", operation: 8, permission_type: 3 }] };
+                principal: "User:some", host: "*", operation: 8, permission_type: 3 },
+                { resource_type: 2, resource_name: "fixed-b", resource_pattern_type: 3, principal: "User:some", host: "*", operation: 6, permission_type: 3 },
+                { resource_type: 2, resource_name: "fixed-b", resource_pattern_type: 3, principal: "User:some", host: "*", operation: 8, permission_type: 2 }] };
             4 DescribeConfigsRequest DescribeConfigsResponse
                 { resources: [{ resource_type: 4, resource_name: "1" }] };
         }
     }
 
-    /// The requests of a user who may only describe the first fixed topic.
+    /// The requests of a user who may describe the first fixed topic, and may delete but not
+    /// describe the second.
     pub(crate) fn regressions_with_acls(&mut self) -> Vec<TestRequest> {
         requests! { self;
             4 DescribeConfigsRequest DescribeConfigsResponse { resources: [{ resource_type: 3, resource_name: "fixed-a" }] };
@@ -63,6 +67,7 @@ impl Generator {
                 { topics: [{ name: "fixed-a" }, { name: "fixed-b" }], response_partition_limit: 1 };
             6 TxnOffsetCommitRequest TxnOffsetCommitResponse
                 { transactional_id: "t", group_id: "g", topics: [{ topic_id: (placeholder("missing")), partitions: [{}] }] };
+            5 DeleteTopicsRequest DeleteTopicsResponse { topic_names: ["fixed-b"], timeout_ms: 10_000 };
         }
     }
 }

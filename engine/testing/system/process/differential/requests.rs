@@ -68,7 +68,8 @@ const SETTINGS: [(&str, &[&str]); 24] = [
         "cleanup.policy",
         &["compact", "delete", "compact,delete", "delete,compact", "none", "", "Compact"],
     ),
-    ("max.message.bytes", &["0", "1", "1048588", "-1", "2147483648"]),
+    // Kafka never completes a transaction whose marker is larger than this limit.
+    ("max.message.bytes", &["90", "100", "1048588", "-1", "2147483648"]),
     ("segment.bytes", &["1048576", "14", "2097152"]),
     ("segment.ms", &["1", "0", "604800000"]),
     ("segment.jitter.ms", &["0", "-1", "5"]),
