@@ -272,8 +272,10 @@ impl Generator {
             1 ShareFetchRequest ShareFetchResponse { group_id: "sharers", member_id: "m", share_session_epoch: 4, max_records: 1, batch_size: 1,
                 topics: [{ topic_id: unread, partitions: [{ acknowledgement_batches: [{ acknowledge_types: [1] }] }] }] } |_, _| {}, drop_idle;
             1 ShareFetchRequest ShareFetchResponse { group_id: "sharers", member_id: "m", share_session_epoch: (-1),
-                topics: [{ topic_id: missing, partitions: [{}] },
-                    { topic_id: (orders()), partitions: [{ acknowledgement_batches: [{ acknowledge_types: [1] }] }] }] } |_, _| {}, drop_idle;
+                topics: [{ topic_id: missing, partitions: [{}] }] } |_, _| {}, drop_idle;
+            1 ShareFetchRequest ShareFetchResponse { group_id: "sharers", member_id: "m", max_records: 1, batch_size: 1 };
+            1 ShareFetchRequest ShareFetchResponse { group_id: "sharers", member_id: "m", share_session_epoch: (-1),
+                topics: [{ topic_id: missing, partitions: [{ acknowledgement_batches: [{ acknowledge_types: [1] }] }] }] } |_, _| {}, drop_idle;
         }
     }
 
