@@ -337,6 +337,31 @@ fn blocked_file_creation_does_not_block_other_partitions() {
 }
 
 #[test]
+#[ignore = "needs root, mkfs.ext4 and fsfreeze: cargo xtask check"]
+fn acks_1_records_survive_kill_9_while_the_file_system_is_frozen() {
+    let (disk, _image) = Mounted::image("mkfs.ext4", &["-q"], 256 << 20);
+    let data = disk.0.path().join("data");
+    let mut broker = start(data.to_str().unwrap(), &["--weir.tail.shared", "/dev/shm"]);
+    let mut client = broker.client();
+    client.create("t", 1);
+    // The first record creates the segment, which a frozen file system would block.
+    assert_eq!(client.produce("t", 1, &batch(1, 100)), Some((0, 0)));
+    let frozen = Frozen(disk.0.path());
+    if !frozen.set("--freeze") {
+        unavailable("no file system can be frozen");
+    }
+    for offset in 1..100 {
+        assert_eq!(client.produce("t", 1, &batch(1, 100)), Some((0, offset)));
+    }
+    // The process cannot exit before its blocked writes return.
+    broker.process().signal("KILL").unwrap();
+    drop(frozen);
+    broker.restart();
+    assert_eq!(fetch_all(&mut broker.client(), 0, 0).len(), 100);
+    broker.stop();
+}
+
+#[test]
 fn single_record_in_tail_cache_is_eventually_written_to_segment() {
     let dir = temporary();
     let mut broker = start(dir.path().to_str().unwrap(), &["--weir.tail.shared", "/dev/shm"]);
