@@ -12,20 +12,20 @@ use std::time::Instant;
 /// The time budget in seconds of each step of the default `cargo xtask check`, for a clean clone on
 /// two cores. The simulations run beside the step before them.
 const GATE_BUDGETS: Budgets = &[
-    ("tools", 60),
+    ("tools", 30),
     ("tidy", 25),
     ("fmt", 10),
     ("ruff and mypy", 5),
     ("eslint", 5),
-    ("clippy", 200),
-    ("cargo test", 660),
-    ("build", 40),
+    ("clippy", 270),
+    ("cargo test", 580),
+    ("build", 15),
     (PROCESSES, 280),
-    (COMPUTING, 280),
-    ("tests that use real time", 140),
-    ("loadgen against librdkafka", 30),
-    ("work counts", 15),
-    ("total", 1470),
+    (COMPUTING, 400),
+    ("tests that use real time", 100),
+    ("loadgen against librdkafka", 25),
+    ("work counts", 40),
+    ("total", 1500),
 ];
 /// The time budget in seconds of each step of `cargo xtask check --quick`, after a change of one
 /// line in the `broker` crate.

@@ -13,11 +13,15 @@ pub(crate) fn complaints() -> Result<Vec<String>, String> {
         let line = format!("tree --locked --prefix=none {selection}");
         steps::output("cargo", &line.split(' ').chain(["--format={p} [{f}]"]).collect::<Vec<_>>())
     };
-    let package = |name| tree(&format!("--edges=normal,build --package={name}"));
-    let mut complaints =
-        differences(("weir", &package("weir")?), ("loadgen", &package("loadgen")?));
-    let tests = tree("--edges=normal,build,dev")?;
-    complaints.extend(differences(("xtask", &package("scripts")?), ("cargo test", &tests)));
+    let mut complaints = Vec::new();
+    // A crate that macros use too is in the first tree twice, which can hide a difference.
+    for edges in ["--edges=normal,build", "--edges=normal,no-proc-macro"] {
+        let package = |name| tree(&format!("{edges} --package={name}"));
+        complaints
+            .extend(differences(("weir", &package("weir")?), ("loadgen", &package("loadgen")?)));
+        let tests = tree(&format!("{edges},dev"))?;
+        complaints.extend(differences(("xtask", &package("scripts")?), ("cargo test", &tests)));
+    }
     Ok(complaints)
 }
 
