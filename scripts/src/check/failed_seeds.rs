@@ -9,7 +9,10 @@ pub(crate) fn complaints() -> Result<Vec<String>, String> {
     let sources: Result<String, _> =
         rust_files(&top().join("engine")).iter().map(|path| steps::read(path)).collect();
     let (sources, page) = (sources?, steps::read(&top().join(LIMITATIONS))?);
-    Ok(failed_seeds()?.iter().filter_map(|seed| complaint(seed, &sources, &page)).collect())
+    let mut complaints: Vec<_> =
+        failed_seeds()?.iter().filter_map(|seed| complaint(seed, &sources, &page)).collect();
+    complaints.dedup();
+    Ok(complaints)
 }
 
 fn complaint(failed: &FailedSeed, sources: &str, page: &str) -> Option<String> {
@@ -18,8 +21,10 @@ fn complaint(failed: &FailedSeed, sources: &str, page: &str) -> Option<String> {
     if !sources.contains(&format!("run_seeds({simulation:?}")) {
         return Some(format!("{FAILED_SEEDS}: no test calls run_seeds({simulation:?}, ..)"));
     }
-    let unlisted =
-        &open.as_ref().filter(|open| !known_issues.contains(&open.known_issue))?.known_issue;
+    let unlisted = &open
+        .as_ref()
+        .filter(|open| !known_issues.contains(&format!("\n| {}", open.known_issue)))?
+        .known_issue;
     Some(format!(
         "{FAILED_SEEDS}: seed {seed}: the known issues of {LIMITATIONS} lack {unlisted:?}"
     ))

@@ -40,7 +40,7 @@ pub fn failed_seeds() -> Result<Vec<FailedSeed>, String> {
 }
 
 fn parse(text: &str) -> Result<Vec<FailedSeed>, String> {
-    let mut seeds = Vec::new();
+    let mut seeds: Vec<FailedSeed> = Vec::new();
     for (simulation, lists) in text.parse::<toml::Table>().map_err(|error| error.to_string())? {
         let invalid = || {
             format!(
@@ -51,6 +51,9 @@ fn parse(text: &str) -> Result<Vec<FailedSeed>, String> {
         for (list, entries) in lists.as_table().ok_or_else(invalid)? {
             for entry in entries.as_array().ok_or_else(invalid)? {
                 let (seed, open) = parse_entry(list, entry).ok_or_else(invalid)?;
+                if seeds.iter().any(|old| old.simulation == simulation && old.seed == seed) {
+                    return Err(format!("[{simulation}] lists seed {seed} twice"));
+                }
                 seeds.push(FailedSeed { simulation: simulation.clone(), seed, open });
             }
         }
@@ -60,7 +63,8 @@ fn parse(text: &str) -> Result<Vec<FailedSeed>, String> {
 
 fn parse_entry(list: &str, entry: &toml::Value) -> Option<(u64, Option<OpenFault>)> {
     let number = |value: &toml::Value| u64::try_from(value.as_integer()?).ok();
-    let text = |key| entry.get(key)?.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
+    let text =
+        |key| entry.get(key)?.as_str().filter(|text| !text.trim().is_empty()).map(str::to_owned);
     match list {
         "fixed" => Some((number(entry)?, None)),
         "open" if entry.as_table()?.len() == 3 => {
@@ -91,7 +95,8 @@ pub fn run_seeds<O: Default + std::fmt::Debug + Send>(
     let mut recorded = failed_seeds().unwrap_or_else(|error| panic!("{error}"));
     let is_default = only.or(from).or(wanted).is_none();
     recorded.retain(|recorded| is_default && recorded.simulation == simulation);
-    let outcomes = run_all(first..first.saturating_add(count), &recorded, &run);
+    let end = first.checked_add(count).filter(|_| is_default || count > 0);
+    let outcomes = run_all(first..end.expect("the variables select no seed"), &recorded, &run);
     let mut total = O::default();
     outcomes.unwrap_or_else(|error| panic!("{error}")).iter().for_each(|one| add(&mut total, one));
     println!("{total:?}");
@@ -153,8 +158,13 @@ fn check<O>(
     match (ended, open) {
         (Ok(outcome), None) => Ok(Some(outcome)),
         (Err(message), Some(open)) if message.contains(&open.fails_with) => Ok(None),
-        (Err(_), _) => Err(format!(
-            "seed {seed} failed; record it in {FAILED_SEEDS}\nrepeat: WEIR_SEED={seed} {repeat}"
+        (Err(_), Some(OpenFault { fails_with, .. })) => Err(format!(
+            "seed {seed} failed with another fault than {fails_with:?}, which {FAILED_SEEDS} \
+             records\nrepeat: WEIR_SEED={seed} {repeat}"
+        )),
+        (Err(_), None) => Err(format!(
+            "seed {seed} failed; if it is new, record it in {FAILED_SEEDS}\n\
+             repeat: WEIR_SEED={seed} {repeat}"
         )),
         (Ok(_), Some(OpenFault { known_issue, .. })) => Err(format!(
             "the open seed {seed} passes. If its fault is fixed, move it to `fixed` in \
@@ -203,9 +213,15 @@ mod tests {
     fn entry_that_would_not_be_replayed_is_refused() {
         let open = "[[a.open]]\nseed = 1\nfails_with = 'x'";
         let unnamed = format!("{open}\nknown_issue = ''");
-        for text in
-            ["[a]\nfixd = [1]", "[a]\nfixed = [-1]", "[a]\nfixed = 1", "a = 1", open, &unnamed]
-        {
+        for text in [
+            "[a]\nfixd = [1]",
+            "[a]\nfixed = [-1]",
+            "[a]\nfixed = 1",
+            "a = 1",
+            "[a]\nfixed = [1, 1]",
+            open,
+            &unnamed,
+        ] {
             assert!(parse(text).is_err(), "{text}");
         }
     }
