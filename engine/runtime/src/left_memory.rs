@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn symlink_or_file_of_another_user_is_skipped() {
+    fn symlink_is_skipped() {
         let dir = directory();
         let memory = make(dir.path(), dir.path(), None, 1 << 20).unwrap();
         let path = memory.path().to_owned();
@@ -349,10 +349,20 @@ mod tests {
         std::os::unix::fs::symlink(&path, &link).unwrap();
         assert_eq!(left(dir.path()).len(), 1, "the symbolic link is skipped");
         std::fs::remove_file(link).unwrap();
-        // Only root may change the owner of a file.
-        if std::os::unix::fs::chown(&path, Some(crate::volume::user_id() + 1), None).is_ok() {
-            assert!(left(dir.path()).is_empty());
+        std::fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    #[ignore = "needs root: cargo xtask check"]
+    fn file_of_another_user_is_skipped() {
+        let dir = directory();
+        let path = make(dir.path(), dir.path(), None, 1 << 20).unwrap().path().to_owned();
+        assert_eq!(left(dir.path()).len(), 1);
+        if std::os::unix::fs::chown(&path, Some(crate::volume::user_id() + 1), None).is_err() {
+            std::fs::remove_file(path).unwrap();
+            testkit::unavailable("only root may change the owner of a file");
         }
+        assert!(left(dir.path()).is_empty());
         std::fs::remove_file(path).unwrap();
     }
 

@@ -238,7 +238,12 @@ fn with_real_log(direct: bool, test: impl AsyncFnOnce(&Log)) {
 }
 
 #[test]
+#[ignore = "needs a build directory on a disk: cargo xtask check"]
 fn a_truncation_does_not_change_the_pages_that_a_socket_references() {
+    let stat = ["-f", "-c", "%T", env!("CARGO_TARGET_TMPDIR")];
+    if testkit::Command::new("stat").args(stat).output().unwrap().stdout == b"tmpfs\n" {
+        testkit::unavailable("the build directory is on a tmpfs, which truncates pages in place");
+    }
     with_real_log(true, async |log| {
         let range = range_at(log, 0).await;
         let expected = range.read().await.unwrap();

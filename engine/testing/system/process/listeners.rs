@@ -91,6 +91,7 @@ fn each_listener_advertises_its_own_address() {
 }
 
 #[test]
+#[ignore = "listens on every interface: cargo xtask check"]
 fn listener_advertises_configured_host_or_machine_host_name() {
     let named = small_broker(&["--listeners", "localhost:0"]).start();
     let told_named = advertised_address(&mut named.client());
@@ -103,6 +104,7 @@ fn listener_advertises_configured_host_or_machine_host_name() {
 }
 
 #[test]
+#[ignore = "binds an address beyond loopback: cargo xtask check"]
 fn unusable_listener_fails_startup_with_reason() {
     let dir = temporary();
     let data = dir.path().join("data");
