@@ -276,8 +276,9 @@ fn bad_data_directory_or_flag_makes_the_broker_exit_with_an_explanation() {
     let dir = broker.data().to_str().unwrap();
     let (code, text) = exit_code_and_stderr(&["--data-dir", dir, "--listen", "127.0.0.1:0"]);
     assert!(code == 1 && text.contains("in use by another running broker"), "{code} {text}");
-    // The log may first report the I/O back end, the chosen sizes and low limits of the machine.
-    let is_logged = |line: &str| line.contains(" INFO ") || line.contains(" WARN ");
+    // The log may first report the I/O back end, the chosen sizes and a low file limit.
+    let is_logged =
+        |line: &str| line.contains(" INFO ") || line.contains("The open file limit is low.");
     let errors = text.trim().lines().filter(|line| !is_logged(line));
     assert_eq!(errors.count(), 1, "one line: {text}");
     let other = temporary();

@@ -14,8 +14,8 @@ use wire::fetch::{FetchLimits, FetchPosition, put_request, read_response};
 const PARTITIONS: i32 = 6;
 /// The `max_wait_ms` of the test's Fetch requests. It is much longer than a fetch that completes
 /// immediately takes.
-const MAX_WAIT_MS: i32 = 150_000;
-const AT_ONCE: Duration = Duration::from_secs(120);
+const MAX_WAIT_MS: i32 = 8_000;
+const AT_ONCE: Duration = Duration::from_secs(4);
 
 fn start() -> Broker {
     let broker = start_broker(&["--weir.shards", "3"]);
@@ -70,6 +70,7 @@ fn produce(client: &mut Client, acks: i16, partition: i32, records: &[u8]) {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn parked_fetch_completes_on_append_to_any_partition() {
     let broker = start();
     let (mut waiting, mut producer) = (broker.client(), broker.client());
@@ -87,6 +88,7 @@ fn parked_fetch_completes_on_append_to_any_partition() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn fetch_completes_as_soon_as_min_bytes_is_reached() {
     let broker = start();
     let (mut waiting, mut producer) = (broker.client(), broker.client());
@@ -110,6 +112,7 @@ fn fetch_completes_as_soon_as_min_bytes_is_reached() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn consumers_with_random_min_bytes_read_all_records_during_produce() {
     let seed = 20_261_121;
     println!("seed {seed}");
