@@ -20,6 +20,9 @@ use std::time::Duration;
 const WRITE_BEHIND_LOGS_MAX: usize = 8;
 /// The interval between checks that the shared-memory file still exists.
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Memory beyond the budget stays for this number of calls of `trim` after its last allocation, so
+/// that a sustained overload does not free and allocate the same pages again and again.
+const EXCESS_TRIMS: u8 = 3;
 
 /// The slab sizes. A few logs get large slabs. Many logs get small ones, so that all fit into the
 /// budget.
@@ -34,6 +37,9 @@ pub struct TailCache {
     /// `bytes_max`, is the most that it ever claims.
     fair_bytes: Cell<usize>,
     bytes_max: usize,
+    /// The number of calls of `trim` until it releases the memory beyond the budget, or 0 if the
+    /// cache holds none.
+    excess_trims_left: Cell<u8>,
     shared: OnceCell<Arc<CacheBudget>>,
     pools: RefCell<[ChunkPool; 3]>,
     /// The eviction queue: one entry per slab, with the log that took it, oldest first.
@@ -110,28 +116,54 @@ impl TailCache {
         is_claimed
     }
 
-    /// Gives the memory beyond this cache's fair share back to the budget that all shards share, if
-    /// that budget is short. Slabs that are not written yet, or that responses hold, are left for a
-    /// later call.
+    /// Releases the memory that this cache may no longer hold. The shard calls it periodically.
+    /// Slabs that are not written yet, or that responses hold, are left for a later call.
     pub fn trim(&self) {
+        self.return_borrowed();
+        self.release_excess();
+    }
+
+    /// Returns the memory beyond this cache's fair share to the budget that all shards share, if
+    /// that budget is short.
+    fn return_borrowed(&self) {
         let (before, fair) = (self.budget_bytes.get(), self.fair_bytes.get());
         let shared = self.shared.get().filter(|shared| before > fair && shared.is_contended());
         let Some(shared) = shared else { return };
-        let release_one = || self.pools.borrow_mut().iter_mut().any(ChunkPool::release_one);
-        let (mut tries, mut behind) = (self.oldest.borrow().len(), 0);
-        while self.bytes_made() > fair {
-            if !release_one() {
-                let Some(left) = tries.checked_sub(1) else { break };
-                tries = left;
-                self.evict_oldest(&mut behind);
-            }
-        }
+        self.shrink_to(fair);
         let bytes = self.bytes_made().max(fair).next_multiple_of(SLAB_BYTES).min(before);
         assert!(bytes >= Self::BYTES_MIN, "a cache keeps the memory that it never claimed");
         if bytes < before {
             self.budget_bytes.set(bytes);
             shared.release(before - bytes);
             self.lasting.iter().for_each(|memory| memory.release_free());
+        }
+    }
+
+    /// Returns the memory that `take` allocated beyond the budget to the system, once the burst
+    /// that needed it has ended. Freeing a slab alone leaves its pages in the shared-memory file.
+    fn release_excess(&self) {
+        match self.excess_trims_left.get() {
+            0 => {}
+            1 => {
+                self.shrink_to(self.budget_bytes.get());
+                self.lasting.iter().for_each(|memory| memory.release_free());
+                self.excess_trims_left.set(u8::from(self.is_over_budget()));
+            }
+            left => self.excess_trims_left.set(left - 1),
+        }
+    }
+
+    /// Frees unused slabs and evicts written ones until at most `bytes` are allocated, or until it
+    /// has tried every slab.
+    fn shrink_to(&self, bytes: usize) {
+        let release_one = || self.pools.borrow_mut().iter_mut().any(ChunkPool::release_one);
+        let (mut tries, mut behind) = (self.oldest.borrow().len(), 0);
+        while self.bytes_made() > bytes {
+            if !release_one() {
+                let Some(left) = tries.checked_sub(1) else { break };
+                tries = left;
+                self.evict_oldest(&mut behind);
+            }
         }
     }
 
@@ -187,6 +219,7 @@ impl TailCache {
             budget_bytes: Cell::new(slabs * SLAB_BYTES),
             fair_bytes: Cell::new(slabs * SLAB_BYTES),
             bytes_max: slabs * SLAB_BYTES,
+            excess_trims_left: Cell::new(0),
             shared: OnceCell::new(),
             pools: RefCell::new(CLASSES.map(pool)),
             oldest: RefCell::default(),
@@ -229,6 +262,7 @@ impl TailCache {
                     return slab;
                 }
             }
+            self.excess_trims_left.set(EXCESS_TRIMS);
             self.pools.borrow_mut()[class].allocate()
         });
         let mut oldest = self.oldest.borrow_mut();
@@ -323,6 +357,7 @@ mod tests {
     };
     use runtime::simulated::{Disk, Simulation};
     use runtime::{Io, Runtime, fs};
+    use std::os::unix::fs::MetadataExt;
     use std::path::Path;
     use std::sync::Arc;
 
@@ -407,6 +442,50 @@ mod tests {
             assert_eq!(kib(), [4096, 512]);
         };
         machine.block_on(body).unwrap();
+    }
+
+    /// Appends that outrun the disk take slabs beyond the budget. Their pages must return to the
+    /// system whether the log stays idle or continues.
+    #[test]
+    fn memory_beyond_the_budget_returns_to_the_system_after_a_burst() {
+        const BUDGET: usize = 4 << 20;
+        let dir = fs::TemporaryDir::new(Path::new("/dev/shm"), "tail-cache").unwrap();
+        let data = fs::TemporaryDir::new(&std::env::temp_dir(), "tail-cache").unwrap();
+        let body = async {
+            fs::create_dir_all(&data.path().join("partitions")).unwrap();
+            let cache = TailCache::lasting(8 * BUDGET, dir.path(), data.path(), None).unwrap();
+            let budget = Arc::new(CacheBudget::default());
+            budget.set_limit(BUDGET - TailCache::BYTES_MIN);
+            cache.share(&budget, BUDGET);
+            let file = cache.lasting.as_ref().unwrap().path();
+            #[allow(clippy::disallowed_methods)]
+            let file_bytes = || std::fs::metadata(file).unwrap().blocks() as usize * 512;
+            let home = LogDir::new(data.path(), true, &cache, None, Arc::default());
+            let id = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };
+            let log = Log::create(&home, id, LogSettings::default()).unwrap();
+            let mut builder = BatchBuilder::default();
+            builder.begin(0);
+            builder.push(0, None, Some(&[7; 100_000]), &[]);
+            let bytes = builder.finish(Compression::None).to_vec();
+            let batch = RecordBatch::validate_produced(&bytes, 1 << 20).unwrap();
+            let append = async |batches| {
+                for _ in 0..batches {
+                    log.append(batch, log.log_end(), LeaderEpoch(1)).unwrap();
+                }
+                log.flush(false).await.unwrap();
+            };
+            for later_batches in [0, 3] {
+                append(240).await;
+                append(later_batches).await;
+                cache.trim();
+                assert!(file_bytes() > 5 * BUDGET, "the pages stay for the next burst");
+                (1..EXCESS_TRIMS).for_each(|_| cache.trim());
+                assert_eq!(cache.bytes_made(), BUDGET, "{later_batches} later batches");
+                // The kernel may keep the huge pages that the remaining slabs partly use.
+                assert!(file_bytes() < 3 * BUDGET, "{} bytes", file_bytes());
+            }
+        };
+        Runtime::new(Io::Host).unwrap().block_on(body).unwrap();
     }
 
     /// Within the budget nothing is evicted, but the eviction queue must still drop the entries of
