@@ -88,6 +88,10 @@ pub(crate) trait BrokerExt {
 
     /// Like `kill_and_restart`, with new arguments.
     fn kill_and_restart_with(&mut self, args: &[&str]);
+
+    /// The resident bytes without the pages of the executable, which the kernel evicts and reloads
+    /// at any time.
+    fn allocated_bytes(&self) -> u64;
 }
 
 impl BrokerExt for Broker {
@@ -107,5 +111,14 @@ impl BrokerExt for Broker {
     fn kill_and_restart_with(&mut self, args: &[&str]) {
         self.args = single_node_args(args).into_iter().map(str::to_owned).collect();
         self.kill_and_restart();
+    }
+
+    fn allocated_bytes(&self) -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
+        let kib = |field: &str| -> u64 {
+            let value = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
+            value.trim().trim_end_matches(" kB").parse().unwrap()
+        };
+        (kib("RssAnon:") + kib("RssShmem:")) * 1024
     }
 }

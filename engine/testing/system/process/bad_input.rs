@@ -239,24 +239,22 @@ fn parked_fetch_completes_on_append_by_topic_name_or_id_on_every_shard() {
 #[test]
 fn declared_frame_size_uses_no_memory_until_bytes_arrive() {
     let broker = start_broker(&[]);
-    let pid = broker.pid();
-    let before = runtime::process::usage(pid).unwrap().resident_bytes;
+    let before = broker.allocated_bytes();
     let mut clients: Vec<_> = (0..20).map(|_| broker.client()).collect();
     for client in &mut clients {
         client.send(&(100u32 * 1024 * 1024).to_be_bytes());
         client.send(&[0; 10_000]);
     }
     std::thread::sleep(Duration::from_millis(300));
-    let after = runtime::process::usage(pid).unwrap().resident_bytes;
+    let after = broker.allocated_bytes();
     assert!(after < before + 20 * 1024 * 1024, "2 GB announced, took {}", after - before);
 }
 
 #[test]
 fn idle_connection_uses_less_than_64_kib() {
     let broker = start_broker(&[]);
-    let pid = broker.pid();
     broker.client().create("t", 1);
-    let before = runtime::process::usage(pid).unwrap().resident_bytes;
+    let before = broker.allocated_bytes();
     let open: Vec<Client> = (0..300)
         .map(|_| {
             // Each connection serves one request before it becomes idle.
@@ -265,7 +263,7 @@ fn idle_connection_uses_less_than_64_kib() {
             client
         })
         .collect();
-    let after = runtime::process::usage(pid).unwrap().resident_bytes;
+    let after = broker.allocated_bytes();
     let each = after.saturating_sub(before) / open.len() as u64;
     assert!(each < 64 * 1024, "{each} bytes for each idle connection");
 }

@@ -166,7 +166,6 @@ fn memory_of_unread_responses_from_tail_cache_is_bounded() {
 fn idle_connection_releases_its_buffer_and_stays_usable() {
     const CLIENTS: usize = 100;
     let broker = start();
-    let usage = || runtime::process::usage(broker.pid()).unwrap();
     let mut clients: Vec<Client> = (0..CLIENTS).map(|_| broker.client()).collect();
     // This is less than half of a receive chunk, so the next request is appended to the same chunk.
     let large = batch(100, 5_000);
@@ -177,7 +176,7 @@ fn idle_connection_releases_its_buffer_and_stays_usable() {
         end += records;
     };
     std::thread::sleep(Duration::from_secs(3));
-    let before = usage().resident_bytes;
+    let before = broker.allocated_bytes();
     clients.iter_mut().for_each(|client| produce(client, &large, 100));
     // Half of the clients send a request just when the broker is about to treat them as idle.
     for round in 0..5u64 {
@@ -189,11 +188,16 @@ fn idle_connection_releases_its_buffer_and_stays_usable() {
         assert!(silent.iter_mut().all(|client| !is_readable(client)));
     }
     std::thread::sleep(Duration::from_secs(3));
-    let left = usage().resident_bytes.saturating_sub(before);
+    let left = broker.allocated_bytes().saturating_sub(before);
     println!("{CLIENTS} silent connections: {} MB", left / MB);
     assert!(left < 25 * MB, "{left} bytes: only some chunks are kept for reuse");
     // Spare chunks that are unused for ten seconds are freed too.
-    eventually("spare chunks are freed", || usage().resident_bytes.saturating_sub(before) < 8 * MB);
+    eventually("spare chunks are freed", || {
+        match broker.allocated_bytes().saturating_sub(before) {
+            left if left < 8 * MB => Ok(()),
+            left => Err(format!("{left} more resident bytes than before the requests")),
+        }
+    });
     for _ in 0..3 {
         clients.iter_mut().for_each(|client| produce(client, &large, 100));
     }

@@ -26,10 +26,6 @@ fn start(dirs: &str) -> Broker {
     broker_on(dirs, "1").start()
 }
 
-fn resident_kb(broker: &Broker) -> u64 {
-    runtime::process::usage(broker.pid()).unwrap().resident_bytes / 1024
-}
-
 /// The value of `log.dirs` for these directories under `place`.
 fn log_dirs(place: &TemporaryDir, names: &[&str]) -> String {
     let paths = names.iter().map(|name| place.path().join(name).display().to_string());
@@ -205,11 +201,11 @@ fn delete_records_frees_full_disk_and_rejected_writes_leak_no_memory() {
     let small = batch(1, 2_000);
     while client.produce("t", 1, &small).unwrap().0 == 0 {}
     fill(disk.0.path(), 0);
-    let before = resident_kb(&broker);
+    let before = broker.allocated_bytes() / 1024;
     for _ in 0..3_000 {
         assert_eq!(client.produce("t", 1, &small).unwrap().0, STORAGE_ERROR);
     }
-    let after = resident_kb(&broker);
+    let after = broker.allocated_bytes() / 1024;
     assert!(after < before + 10_000, "resident {before} KiB, then {after} KiB");
     // Delete up to the log end offset, which needs a new segment.
     let deleted = delete_records(&mut client, "t", 1);
