@@ -199,6 +199,13 @@ impl TailMemory {
         }
     }
 
+    /// The size of the pages that the file occupies, or 0 under simulation.
+    #[must_use]
+    pub fn file_bytes(&self) -> usize {
+        let metadata = self.file.as_ref().and_then(|file| file.metadata().ok());
+        metadata.map_or(0, |metadata| metadata.blocks() as usize * 512)
+    }
+
     /// Allocates `bytes` bytes of consecutive free shared memory for a chunk. Returns `None` if
     /// there is no such range or the tmpfs is full.
     pub(crate) fn take(&self, bytes: usize) -> Option<Part> {
@@ -268,7 +275,9 @@ impl TailMemory {
         self.is_full.store(false, Ordering::Relaxed);
         let (units, mut start) = (self.taken.len(), 0);
         while start < units {
-            let end = (start..units).find(|unit| self.state(*unit) != FREE).unwrap_or(units);
+            // A hole is punched again, because a huge page around it may have filled it.
+            let is_used = |unit: &usize| !matches!(self.state(*unit), FREE | HOLE);
+            let end = (start..units).find(is_used).unwrap_or(units);
             self.taken[start..end].iter().for_each(|state| state.store(HOLE, Ordering::Relaxed));
             if let Some(file) = &self.file {
                 let _ = release_units(file, units, start, Some(end));

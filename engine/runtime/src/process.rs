@@ -236,6 +236,16 @@ pub fn return_freed_memory() {
     }
 }
 
+/// Returns the free pages of the heap to the kernel. glibc keeps those below the last block in use.
+/// The call locks each of the allocator's arenas in turn, so use it only after much was freed.
+pub fn trim_heap() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: malloc_trim takes an integer and locks the allocator itself.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
+
 /// Raises the soft limit on open files to the hard limit. Returns the limit now in effect.
 #[must_use]
 pub fn raise_open_files() -> u64 {

@@ -20,9 +20,12 @@ use std::time::Duration;
 const WRITE_BEHIND_LOGS_MAX: usize = 8;
 /// The interval between checks that the shared-memory file still exists.
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Memory beyond the budget stays for this number of calls of `trim` after its last allocation, so
-/// that a sustained overload does not free and allocate the same pages again and again.
-const EXCESS_TRIMS: u8 = 3;
+/// The number of calls of `trim` in one period. Memory beyond the budget stays until a whole period
+/// has not needed it, so that a sustained overload does not free and allocate the same pages.
+const PERIOD_TRIMS: u8 = 3;
+/// Unneeded memory is released only above this size and above an eighth of the budget, because a
+/// release splits huge pages. The shared-memory file grows in pages of half this size.
+const EXCESS_BYTES_MIN: usize = 4 << 20;
 
 /// The slab sizes. A few logs get large slabs. Many logs get small ones, so that all fit into the
 /// budget.
@@ -37,9 +40,11 @@ pub struct TailCache {
     /// `bytes_max`, is the most that it ever claims.
     fair_bytes: Cell<usize>,
     bytes_max: usize,
-    /// The number of calls of `trim` until it releases the memory beyond the budget, or 0 if the
-    /// cache holds none.
-    excess_trims_left: Cell<u8>,
+    /// The largest size beyond the budget since the last release, and in the current period.
+    peak_bytes: Cell<Option<usize>>,
+    period_peak_bytes: Cell<usize>,
+    /// The number of calls of `trim` in the current period.
+    trims: Cell<u8>,
     shared: OnceCell<Arc<CacheBudget>>,
     pools: RefCell<[ChunkPool; 3]>,
     /// The eviction queue: one entry per slab, with the log that took it, oldest first.
@@ -120,7 +125,10 @@ impl TailCache {
     /// Slabs that are not written yet, or that responses hold, are left for a later call.
     pub fn trim(&self) {
         self.return_borrowed();
-        self.release_excess();
+        self.trims.set((self.trims.get() + 1) % PERIOD_TRIMS);
+        if self.trims.get() == 0 {
+            self.release_excess();
+        }
     }
 
     /// Returns the memory beyond this cache's fair share to the budget that all shards share, if
@@ -139,17 +147,19 @@ impl TailCache {
         }
     }
 
-    /// Returns the memory that `take` allocated beyond the budget to the system, once the burst
-    /// that needed it has ended. Freeing a slab alone leaves its pages in the shared-memory file.
+    /// Returns the memory that an earlier burst took beyond the budget to the system, except what
+    /// the last period needed. Freeing a slab alone leaves its pages in the shared-memory file, or
+    /// in the allocator.
     fn release_excess(&self) {
-        match self.excess_trims_left.get() {
-            0 => {}
-            1 => {
-                self.shrink_to(self.budget_bytes.get());
-                self.lasting.iter().for_each(|memory| memory.release_free());
-                self.excess_trims_left.set(u8::from(self.is_over_budget()));
-            }
-            left => self.excess_trims_left.set(left - 1),
+        let budget = self.budget_bytes.get();
+        let needed = self.period_peak_bytes.take().max(budget);
+        let Some(peak) = self.peak_bytes.get() else { return };
+        let held = peak.max(self.lasting.as_ref().map_or(0, |memory| memory.file_bytes()));
+        if held > needed + EXCESS_BYTES_MIN.max(budget / 8) {
+            self.shrink_to(needed);
+            self.lasting.iter().for_each(|memory| memory.release_free());
+            runtime::process::trim_heap();
+            self.peak_bytes.set(self.is_over_budget().then(|| self.bytes_made()));
         }
     }
 
@@ -219,7 +229,9 @@ impl TailCache {
             budget_bytes: Cell::new(slabs * SLAB_BYTES),
             fair_bytes: Cell::new(slabs * SLAB_BYTES),
             bytes_max: slabs * SLAB_BYTES,
-            excess_trims_left: Cell::new(0),
+            peak_bytes: Cell::new(None),
+            period_peak_bytes: Cell::new(0),
+            trims: Cell::new(0),
             shared: OnceCell::new(),
             pools: RefCell::new(CLASSES.map(pool)),
             oldest: RefCell::default(),
@@ -262,7 +274,9 @@ impl TailCache {
                     return slab;
                 }
             }
-            self.excess_trims_left.set(EXCESS_TRIMS);
+            let size = self.bytes_made() + CLASSES[class];
+            self.peak_bytes.set(self.peak_bytes.get().max(Some(size)));
+            self.period_peak_bytes.set(self.period_peak_bytes.get().max(size));
             self.pools.borrow_mut()[class].allocate()
         });
         let mut oldest = self.oldest.borrow_mut();
@@ -357,7 +371,6 @@ mod tests {
     };
     use runtime::simulated::{Disk, Simulation};
     use runtime::{Io, Runtime, fs};
-    use std::os::unix::fs::MetadataExt;
     use std::path::Path;
     use std::sync::Arc;
 
@@ -445,7 +458,7 @@ mod tests {
     }
 
     /// Appends that outrun the disk take slabs beyond the budget. Their pages must return to the
-    /// system whether the log stays idle or continues.
+    /// system whether the log stays idle, continues within the budget or keeps exceeding it a little.
     #[test]
     fn memory_beyond_the_budget_returns_to_the_system_after_a_burst() {
         const BUDGET: usize = 4 << 20;
@@ -457,9 +470,7 @@ mod tests {
             let budget = Arc::new(CacheBudget::default());
             budget.set_limit(BUDGET - TailCache::BYTES_MIN);
             cache.share(&budget, BUDGET);
-            let file = cache.lasting.as_ref().unwrap().path();
-            #[allow(clippy::disallowed_methods)]
-            let file_bytes = || std::fs::metadata(file).unwrap().blocks() as usize * 512;
+            let file_bytes = || cache.lasting.as_ref().unwrap().file_bytes();
             let home = LogDir::new(data.path(), true, &cache, None, Arc::default());
             let id = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };
             let log = Log::create(&home, id, LogSettings::default()).unwrap();
@@ -474,15 +485,18 @@ mod tests {
                 }
                 log.flush(false).await.unwrap();
             };
-            for later_batches in [0, 3] {
+            for later_batches in [0, 3, 45] {
                 append(240).await;
-                append(later_batches).await;
-                cache.trim();
+                (0..PERIOD_TRIMS).for_each(|_| cache.trim());
                 assert!(file_bytes() > 5 * BUDGET, "the pages stay for the next burst");
-                (1..EXCESS_TRIMS).for_each(|_| cache.trim());
-                assert_eq!(cache.bytes_made(), BUDGET, "{later_batches} later batches");
+                for _ in 0..PERIOD_TRIMS {
+                    append(later_batches).await;
+                    cache.trim();
+                }
+                let needed = BUDGET.max((later_batches + 1) * SLAB_BYTES);
+                assert!(cache.bytes_made() <= needed, "{} bytes", cache.bytes_made());
                 // The kernel may keep the huge pages that the remaining slabs partly use.
-                assert!(file_bytes() < 3 * BUDGET, "{} bytes", file_bytes());
+                assert!(file_bytes() < needed + 2 * BUDGET, "{} bytes", file_bytes());
             }
         };
         Runtime::new(Io::Host).unwrap().block_on(body).unwrap();

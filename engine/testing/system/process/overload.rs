@@ -203,6 +203,35 @@ fn idle_connection_releases_its_buffer_and_stays_usable() {
     }
 }
 
+#[test]
+#[ignore = "uses real time: cargo xtask check"]
+fn memory_of_a_burst_that_outran_the_disk_is_freed() {
+    let broker = start_broker(&["--weir.shards", "1"]);
+    let mut client = broker.client();
+    client.create("t", 1);
+    let (before, large) = (broker.allocated_bytes(), batch(100, 9_000));
+    std::thread::scope(|scope| {
+        for _ in 0..16 {
+            scope.spawn(|| {
+                let mut client = broker.client();
+                let frame = client.produce_frame("t", 1, &[(0, &large[..])]);
+                (0..10).for_each(|_| client.send(&frame));
+                for _ in 0..10 {
+                    assert_eq!(client.read_produce_response().unwrap()[0].1, 0);
+                }
+            });
+        }
+    });
+    // Later records keep using memory that the allocator handed out during the burst.
+    eventually("the memory of the burst is freed", || {
+        assert_eq!(client.produce("t", 1, &batch(1, 100)).unwrap().0, 0);
+        match broker.allocated_bytes().saturating_sub(before) {
+            left if left < 40 * MB => Ok(()),
+            left => Err(format!("{left} more resident bytes than before the burst")),
+        }
+    });
+}
+
 /// Whether the broker has sent unsolicited data or closed the connection.
 fn is_readable(client: &Client) -> bool {
     client.stream.set_nonblocking(true).unwrap();
