@@ -7,6 +7,7 @@ use model::{
 };
 use runtime::simulated::{Disk, Simulation};
 use runtime::{Io, Runtime, fs, timer};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -105,6 +106,31 @@ fn power_cut_after_moves_between_shards_loses_no_record_and_restores_no_removed_
         });
         assert_eq!(until_power_cut(&disk, seed, recovered()), expected, "seed {seed}");
     }
+}
+
+#[test]
+fn power_cut_while_a_journal_file_shrinks_reports_no_lost_records() {
+    let mut shrunk_counts = BTreeSet::new();
+    for seed in 0..300 {
+        let (disk, switches, step) = (Disk::default(), seed % 3, seed / 3);
+        until_power_cut(&disk, seed, async {
+            let shard = shard(0).await;
+            let log = create(&shard).await;
+            append(&log, 5).await;
+            shard.resize_journals(3 << 17);
+            // Each switch shrinks one file, whose frames may record its old length.
+            for switch in 0..=switches {
+                shard.shrink_journals();
+                let wait = if switch < switches { 1_000_000 } else { step * step };
+                timer::sleep(Duration::from_micros(wait)).await;
+            }
+        });
+        shrunk_counts.insert(disk.files().iter().filter(|file| file.1 == 128 << 10).count());
+        let lost = until_power_cut(&disk, seed, replay(Path::new(DIR))).unwrap().lost;
+        assert!(lost.is_none(), "seed {seed}: {lost:?}");
+        assert_eq!(until_power_cut(&disk, seed, recovered()), (0, 5), "seed {seed}");
+    }
+    assert_eq!(shrunk_counts, BTreeSet::from([0, 1, 2, 3]), "the power cuts cover every switch");
 }
 
 #[test]
