@@ -24,8 +24,8 @@ const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// has not needed it, so that a sustained overload does not free and allocate the same pages.
 const PERIOD_TRIMS: u8 = 3;
 /// Unneeded memory is released only above this size and above an eighth of the budget, because a
-/// release splits huge pages. The shared-memory file grows in pages of half this size.
-const EXCESS_BYTES_MIN: usize = 4 << 20;
+/// release splits huge pages. The shared-memory file grows in pages of this size.
+const EXCESS_BYTES_MIN: usize = 2 << 20;
 
 /// The slab sizes. A few logs get large slabs. Many logs get small ones, so that all fit into the
 /// budget.

@@ -92,9 +92,6 @@ pub(crate) trait BrokerExt {
     /// The resident bytes without the pages of the executable, which the kernel evicts and reloads
     /// at any time.
     fn allocated_bytes(&self) -> u64;
-
-    /// Like `allocated_bytes`, without the shared memory of the tail cache.
-    fn anonymous_bytes(&self) -> u64;
 }
 
 impl BrokerExt for Broker {
@@ -117,16 +114,11 @@ impl BrokerExt for Broker {
     }
 
     fn allocated_bytes(&self) -> u64 {
-        self.anonymous_bytes() + status_bytes(self, "RssShmem:")
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
+        let kib = |field: &str| -> u64 {
+            let value = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
+            value.trim().trim_end_matches(" kB").parse().unwrap()
+        };
+        (kib("RssAnon:") + kib("RssShmem:")) * 1024
     }
-
-    fn anonymous_bytes(&self) -> u64 {
-        status_bytes(self, "RssAnon:")
-    }
-}
-
-fn status_bytes(broker: &Broker, field: &str) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", broker.pid())).unwrap();
-    let value = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
-    value.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
 }

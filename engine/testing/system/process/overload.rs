@@ -176,7 +176,7 @@ fn idle_connection_releases_its_buffer_and_stays_usable() {
         end += records;
     };
     std::thread::sleep(Duration::from_secs(3));
-    let before = broker.anonymous_bytes();
+    let before = broker.allocated_bytes();
     clients.iter_mut().for_each(|client| produce(client, &large, 100));
     // Half of the clients send a request just when the broker is about to treat them as idle.
     for round in 0..5u64 {
@@ -188,13 +188,13 @@ fn idle_connection_releases_its_buffer_and_stays_usable() {
         assert!(silent.iter_mut().all(|client| !is_readable(client)));
     }
     std::thread::sleep(Duration::from_secs(3));
-    let left = broker.anonymous_bytes().saturating_sub(before);
+    let left = broker.allocated_bytes().saturating_sub(before);
     println!("{CLIENTS} silent connections: {} MB", left / MB);
-    assert!(left < 23 * MB, "{left} bytes: only some chunks are kept for reuse");
+    assert!(left < 25 * MB, "{left} bytes: only some chunks are kept for reuse");
     // Spare chunks that are unused for ten seconds are freed too.
     eventually("spare chunks are freed", || {
-        match broker.anonymous_bytes().saturating_sub(before) {
-            left if left < 6 * MB => Ok(()),
+        match broker.allocated_bytes().saturating_sub(before) {
+            left if left < 8 * MB => Ok(()),
             left => Err(format!("{left} more resident bytes than before the requests")),
         }
     });
@@ -222,7 +222,7 @@ fn memory_of_a_burst_that_outran_the_disk_is_freed() {
             });
         }
     });
-    // Later records keep using memory that the allocator handed out during the burst.
+    // The broker must free the memory even while light traffic continues.
     eventually("the memory of the burst is freed", || {
         assert_eq!(client.produce("t", 1, &batch(1, 100)).unwrap().0, 0);
         match broker.allocated_bytes().saturating_sub(before) {
