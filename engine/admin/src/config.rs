@@ -165,9 +165,14 @@ async fn alter_and_print(
     dry_run: bool,
 ) -> Result<(), String> {
     alter(cluster, kind, name, changes, dry_run).await?;
-    let name = if name.is_empty() { "all brokers" } else { name };
-    print_line(&format!("{name}: {}", if dry_run { "validated, not changed" } else { "changed" }));
+    let outcome = if dry_run { "validated, not changed" } else { "changed" };
+    print_line(&format!("{}: {outcome}", label(name)));
     Ok(())
+}
+
+/// The name of a resource in messages. The resource with the defaults of all brokers has none.
+fn label(name: &str) -> &str {
+    if name.is_empty() { "all brokers" } else { name }
 }
 
 pub(crate) fn source(code: i8) -> &'static str {
@@ -193,7 +198,8 @@ pub(crate) async fn entries(
 ) -> Result<Vec<DescribeConfigsEntry>, String> {
     let result = described(cluster, kind, name, documentation).await?;
     if result.error_code != 0 {
-        return Err(format_error(name, result.error_code, result.error_message.as_deref()));
+        let reported = result.error_message.as_deref();
+        return Err(format_error(label(name), result.error_code, reported));
     }
     Ok(result.configs)
 }
@@ -344,8 +350,7 @@ pub(crate) async fn alter_topics(
 
 fn all_altered(response: &IncrementalAlterConfigsResponse) -> Result<(), String> {
     let failed = |result: &AlterConfigsResourceResponse| {
-        let (name, reported) = (&result.resource_name, result.error_message.as_deref());
-        let name = if name.is_empty() { "all brokers" } else { name };
+        let (name, reported) = (label(&result.resource_name), result.error_message.as_deref());
         (result.error_code != 0).then(|| format_error(name, result.error_code, reported))
     };
     join_failures(response.responses.iter().filter_map(failed).collect())

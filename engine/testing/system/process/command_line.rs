@@ -105,3 +105,19 @@ fn broker_started_with_nohup_survives_sighup() {
     assert!(broker.is_running(), "the broker ignores SIGHUP");
     broker.stop();
 }
+
+#[test]
+fn config_errors_name_the_defaults_of_all_brokers() {
+    let broker = small_broker(&["--authorizer.class.name=StandardAuthorizer"]).start();
+    let verbs: [&[&str]; 3] = [
+        &["describe", "cluster"],
+        &["set", "cluster", "log.retention.ms=1h"],
+        &["unset", "cluster", "log.retention.ms"],
+    ];
+    for verb in verbs {
+        let (code, error) =
+            exit_code_and_stderr(&[&["config", "-b", &broker.address], verb].concat());
+        assert_eq!(code, Some(1), "{verb:?}: {error}");
+        assert!(error.contains("all brokers: CLUSTER_AUTHORIZATION_FAILED"), "{verb:?}: {error}");
+    }
+}
