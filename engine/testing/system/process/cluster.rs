@@ -563,6 +563,8 @@ fn misconfigured_controller_exits_with_reason() {
     let alone =
         small_broker(&[controller, "--node.id=1", &listener(&one), &servers(&one), &at("1")])
             .start();
+    // A controller listens before it locks its directory and records its node ID there.
+    alone.wait_for_log(&["This controller is active."]);
     let elsewhere = [controller, "--node.id=1", &listener(&two), &servers(&one), &at("1")];
     assert_exits_with("another process holds the lock", &[&elsewhere]);
     drop(alone);
