@@ -15,7 +15,17 @@ pub(crate) fn thousands(value: f64) -> String {
 
 /// Formats a value with three decimals, or "-" if there is no value.
 pub(crate) fn figure(value: Option<f64>) -> String {
-    value.map_or("-".to_owned(), |value| format!("{value:.3}"))
+    or_dash(value, |value| format!("{value:.3}"))
+}
+
+/// Formats a value with `format`, or as "-" if there is no value.
+pub(crate) fn or_dash<T>(value: Option<T>, format: impl FnOnce(T) -> String) -> String {
+    value.map_or_else(|| "-".to_owned(), format)
+}
+
+/// Formats a number of records with thousands separators, or "-" if there is no value.
+pub(crate) fn records(count: Option<i64>) -> String {
+    or_dash(count, |count| thousands(count as f64))
 }
 
 /// Formats a count with its noun, which is plural unless the count is 1.

@@ -2,7 +2,7 @@
 
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::batch;
-use crate::numbers::{figure, thousands};
+use crate::numbers::{figure, records, thousands};
 use crate::options::args::Args;
 use crate::options::flags::Variant;
 use crate::options::{applicability, faults};
@@ -159,7 +159,7 @@ fn report(runs: &[NamedRun], output: &Output) -> Result<(), Failure> {
             figure(result.latency.produce.p50_ms),
             figure(result.latency.produce.p99_ms),
             figure(result.latency.end_to_end.p99_ms),
-            thousands(result.max_lag() as f64),
+            records(result.max_lag()),
             seconds(result.throttle.produce),
             seconds(result.throttle.fetch),
             summary::verdict(result).to_owned(),

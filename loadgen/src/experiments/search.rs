@@ -8,7 +8,7 @@ use crate::exit::{ExitStatus, Failure};
 use crate::experiments::batch;
 use crate::load::schedule::Profile;
 use crate::load::{Rate, number, seconds};
-use crate::numbers::{counted, thousands};
+use crate::numbers::{counted, records, thousands};
 use crate::options::args::Args;
 use crate::options::flags::Variant;
 use crate::options::{applicability, given};
@@ -158,7 +158,7 @@ struct Trial {
     achieved_per_s: f64,
     produce_p99_ms: Option<f64>,
     end_to_end_p99_ms: Option<f64>,
-    max_lag_records: i64,
+    max_lag_records: Option<i64>,
     broker_cpu_s_per_million_records: Option<f64>,
 }
 
@@ -335,7 +335,7 @@ impl TrialRunner<'_> {
             thousands(rate),
             ms(trial.produce_p99_ms),
             ms(trial.end_to_end_p99_ms),
-            trial.max_lag_records,
+            records(trial.max_lag_records),
             trial.why
         );
         batch::progress(&self.args.run, &line);
@@ -556,7 +556,7 @@ fn trial_table(trials: &[Trial]) -> ([&'static str; 9], Vec<Vec<String>>) {
                 thousands(t.achieved_per_s),
                 ms(t.produce_p99_ms),
                 ms(t.end_to_end_p99_ms),
-                t.max_lag_records.to_string(),
+                records(t.max_lag_records),
                 t.why.clone(),
             ]
         })

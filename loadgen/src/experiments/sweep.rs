@@ -2,7 +2,7 @@
 
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::batch;
-use crate::numbers::{counted, thousands};
+use crate::numbers::{counted, or_dash, thousands};
 use crate::options::args::Args;
 use crate::options::flags::{self, Variant};
 use crate::options::{applicability, given};
@@ -99,7 +99,7 @@ pub(crate) struct Point {
     pub(crate) produce_p99_ms: Option<f64>,
     pub(crate) end_to_end_p50_ms: Option<f64>,
     pub(crate) end_to_end_p99_ms: Option<f64>,
-    pub(crate) max_lag_records: f64,
+    pub(crate) max_lag_records: Option<f64>,
     pub(crate) compression_ratio: f64,
     pub(crate) broker_cpu_s_per_million_records: Option<f64>,
     pub(crate) broker_cpu_s_per_gb: Option<f64>,
@@ -138,7 +138,7 @@ impl Point {
             produce_p99_ms: some(&|r| r.latency.produce.p99_ms),
             end_to_end_p50_ms: some(&|r| r.latency.end_to_end.p50_ms),
             end_to_end_p99_ms: some(&|r| r.latency.end_to_end.p99_ms),
-            max_lag_records: middle(&|r| r.max_lag() as f64),
+            max_lag_records: some(&|r| r.max_lag().map(|lag| lag as f64)),
             compression_ratio: middle(&|r| r.batches.compression_ratio),
             broker_cpu_s_per_million_records: some(&|r| {
                 r.resources.broker.as_ref().and_then(|used| used.cpu_s_per_million_records)
@@ -305,7 +305,7 @@ fn row(p: &Point) -> Vec<String> {
         ms(p.produce_p99_ms),
         ms(p.end_to_end_p50_ms),
         ms(p.end_to_end_p99_ms),
-        thousands(p.max_lag_records),
+        or_dash(p.max_lag_records, thousands),
         format!("{:.2}", p.compression_ratio),
         ms(p.broker_cpu_s_per_million_records),
         ms(p.broker_cpu_s_per_gb),

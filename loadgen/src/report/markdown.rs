@@ -76,7 +76,10 @@ fn rows(result: &RunResult) -> Vec<Vec<String>> {
                 latency.end_to_end.count
             ),
         ],
-        vec!["max lag".to_owned(), format!("{} records", result.max_lag())],
+        vec![
+            "max lag".to_owned(),
+            result.max_lag().map_or("no sample".to_owned(), |lag| format!("{lag} records")),
+        ],
         vec![
             "lost / duplicated / out of order / corrupt".to_owned(),
             summary::verification_counts(result),

@@ -5,7 +5,7 @@ use super::html::{cards, date_of, page, table, verdict};
 use super::summary;
 use super::text::{anomaly_line, cluster_line, reread_and_transactions};
 use crate::histogram::PERCENTILES;
-use crate::numbers::{figure, thousands};
+use crate::numbers::{figure, or_dash, records, thousands};
 use crate::verdict::result::{LatencyFound, Outcome, RunResult, Sample, StageFound};
 use std::fmt::Write as _;
 
@@ -75,7 +75,7 @@ fn main_figures(result: &RunResult) -> String {
         ("MB/s", format!("{:.1}", result.mb_per_s())),
         ("end-to-end p99", p99(&latency.end_to_end)),
         ("produce p99", p99(&latency.produce)),
-        ("max lag, records", thousands(result.max_lag() as f64)),
+        ("max lag, records", records(result.max_lag())),
         ("lost / duplicated / reordered / corrupt", summary::verification_counts(result)),
     ])
 }
@@ -229,11 +229,11 @@ fn lag(result: &RunResult, body: &mut String) {
         .map(|group| {
             vec![
                 group.group.to_string(),
-                thousands(group.max_records as f64),
-                format!("{:.0}", group.mean_records),
-                thousands(group.max_partition_records as f64),
-                format!("{:.1}", group.max_time_ms),
-                thousands(group.max_committed_records as f64),
+                records(group.max_records),
+                or_dash(group.mean_records, |lag| format!("{lag:.0}")),
+                records(group.max_partition_records),
+                or_dash(group.max_time_ms, |ms| format!("{ms:.1}")),
+                records(group.max_committed_records),
                 group.slope_per_s.map_or("-".to_owned(), |(slope, low, high)| {
                     format!("{slope:.1} [{low:.1}, {high:.1}]")
                 }),

@@ -3,7 +3,7 @@
 use super::summary;
 pub(crate) use super::summary::load_line;
 use crate::histogram::PERCENTILES;
-use crate::numbers::{figure, thousands};
+use crate::numbers::{figure, or_dash, thousands};
 use crate::verdict::result::{LatencyFound, ProcessUsed, RunResult};
 use model::text::printable;
 use std::fmt::Write as _;
@@ -173,12 +173,16 @@ fn latencies(result: &RunResult, line: &mut dyn FnMut(String)) {
 fn lags(result: &RunResult, line: &mut dyn FnMut(String)) {
     for group in &result.lag.groups {
         line(format!(
-            "lag of group {}: max {} records ({:.1} ms), mean {:.0}, trend {}",
-            group.group, group.max_records, group.max_time_ms, group.mean_records, group.trend
+            "lag of group {}: max {} records ({} ms), mean {}, trend {}",
+            group.group,
+            or_dash(group.max_records, |lag| lag.to_string()),
+            or_dash(group.max_time_ms, |ms| format!("{ms:.1}")),
+            or_dash(group.mean_records, |lag| format!("{lag:.0}")),
+            group.trend
         ));
         line(format!(
             "  committed offsets lagged by up to {} records; consumers commit every {} ms",
-            group.max_committed_records,
+            or_dash(group.max_committed_records, |lag| lag.to_string()),
             result.option("auto-commit-interval-ms")
         ));
     }

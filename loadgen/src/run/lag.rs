@@ -312,24 +312,14 @@ impl LagSampler {
                 .map(|s| (s.at.since(from) as f64 / 1e9, s.behind[group] as f64))
                 .collect();
             let (slope, trend) = trend(&points);
-            let max = points.iter().map(|(_, lag)| *lag).fold(0.0, f64::max);
-            let mean =
-                (0.0 + points.iter().map(|(_, lag)| lag).sum::<f64>()) / points.len().max(1) as f64;
+            let sum: f64 = points.iter().map(|(_, lag)| lag).sum();
             GroupLag {
                 group,
-                max_records: max as i64,
-                mean_records: mean,
-                max_partition_records: inside
-                    .iter()
-                    .map(|s| s.max_partition[group])
-                    .max()
-                    .unwrap_or(0),
-                max_committed_records: inside
-                    .iter()
-                    .filter_map(|s| s.committed[group])
-                    .max()
-                    .unwrap_or(0),
-                max_time_ms: inside.iter().map(|s| s.max_time_ms[group]).fold(0.0, f64::max),
+                max_records: inside.iter().map(|s| s.behind[group]).max(),
+                mean_records: (!points.is_empty()).then(|| sum / points.len() as f64),
+                max_partition_records: inside.iter().map(|s| s.max_partition[group]).max(),
+                max_committed_records: inside.iter().filter_map(|s| s.committed[group]).max(),
+                max_time_ms: inside.iter().map(|s| s.max_time_ms[group]).reduce(f64::max),
                 slope_per_s: slope,
                 trend: trend.to_owned(),
             }
@@ -403,8 +393,8 @@ fn trend(points: &[(f64, f64)]) -> (Option<(f64, f64, f64)>, &'static str) {
 }
 
 impl LagSample {
-    pub(crate) fn max_time_ms(&self) -> f64 {
-        self.max_time_ms.iter().copied().fold(0.0, f64::max)
+    pub(crate) fn max_time_ms(&self) -> Option<f64> {
+        self.max_time_ms.iter().copied().reduce(f64::max)
     }
 }
 

@@ -162,15 +162,16 @@ impl Assertion {
         }
         let groups = &result.lag.groups;
         let verified = &result.verification;
-        let over_groups = |of: fn(&crate::verdict::result::GroupLag) -> f64| {
-            groups.iter().map(of).reduce(f64::max).filter(|_| result.lag.samples_measured > 0)
+        let over_groups = |of: fn(&crate::verdict::result::GroupLag) -> Option<f64>| {
+            let values: Option<Vec<f64>> = groups.iter().map(of).collect();
+            values?.into_iter().reduce(f64::max).filter(|_| result.lag.samples_measured > 0)
         };
         let known = |count: u64| verified.complete.then_some(count as f64);
         match self.metric.as_str() {
             "rate" => Some(result.throughput.schedule_met * 100.0),
             "throughput" => Some(result.throughput.acknowledged_per_s),
             "consumed" => Some(result.throughput.consumed_per_s),
-            "lag.max" => over_groups(|group| group.max_records as f64),
+            "lag.max" => over_groups(|group| group.max_records.map(|lag| lag as f64)),
             "lag.end" => Some(result.lag.end_records as f64),
             // Use the lower end of the confidence interval, so that only significant growth counts.
             "lag.slope" => {

@@ -491,21 +491,21 @@ pub(crate) struct PlaceLag {
     pub(crate) points: Vec<(f64, f64)>,
 }
 
-/// One group's lag.
+/// One group's lag. A figure without a sample is null.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct GroupLag {
     /// The number of the group, from 0.
     pub(crate) group: usize,
     /// The highest lag during the measurement, summed over partitions.
-    pub(crate) max_records: i64,
+    pub(crate) max_records: Option<i64>,
     /// The mean lag of the samples during the measurement.
-    pub(crate) mean_records: f64,
+    pub(crate) mean_records: Option<f64>,
     /// The highest lag of a single partition.
-    pub(crate) max_partition_records: i64,
+    pub(crate) max_partition_records: Option<i64>,
     /// The highest lag of the committed offsets, summed over partitions.
-    pub(crate) max_committed_records: i64,
+    pub(crate) max_committed_records: Option<i64>,
     /// The highest age of the last consumed record in a partition that had lag.
-    pub(crate) max_time_ms: f64,
+    pub(crate) max_time_ms: Option<f64>,
     /// Lag growth in records per second (Theil-Sen estimate), with its 95% confidence interval.
     pub(crate) slope_per_s: Option<(f64, f64, f64)>,
     /// stable, growing, draining, or unknown with too few samples.
@@ -730,7 +730,7 @@ pub(crate) struct Sample {
     /// The lag of each group by its committed offsets, or null if they were unavailable.
     pub(crate) lag_committed_records: Vec<Option<i64>>,
     /// The highest age of the last consumed record in a partition that had lag.
-    pub(crate) lag_time_max_ms: f64,
+    pub(crate) lag_time_max_ms: Option<f64>,
 }
 
 /// Latency bucket counts for each second.
@@ -804,8 +804,9 @@ impl RunResult {
         self.throughput.acknowledged_per_s * self.throughput.record_bytes / 1e6
     }
 
-    pub(crate) fn max_lag(&self) -> i64 {
-        self.lag.groups.iter().map(|group| group.max_records).max().unwrap_or(0)
+    /// The highest lag of any group, or `None` without a sample.
+    pub(crate) fn max_lag(&self) -> Option<i64> {
+        self.lag.groups.iter().filter_map(|group| group.max_records).max()
     }
 
     /// A valid run of 10 s at 1,000 records/s on three Weir brokers.
