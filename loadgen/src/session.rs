@@ -15,7 +15,7 @@ use std::time::Duration;
 const HEAD_START: Duration = Duration::from_millis(500);
 
 /// The runtime context of a command, including whether Ctrl-C was pressed.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Session {
     interrupted: Rc<Cell<bool>>,
     wake: Rc<Notify>,
@@ -92,7 +92,7 @@ pub(crate) fn on_runtime<F: Future<Output = Result<ExitStatus, Failure>>>(
             format!("using the epoll I/O back end, because {denial}; to use io_uring, {remedy}");
         status!("loadgen: {line}");
     }
-    let session = Session { interrupted: Rc::default(), wake: Rc::default(), barrier: None };
+    let session = Session::default();
     let listening = session.clone();
     let ran = runtime.block_on(async move {
         spawn(async move {

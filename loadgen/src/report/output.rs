@@ -41,7 +41,7 @@ impl Output {
             );
             return Err(Failure::usage(why));
         }
-        runtime::fs::create_dir_all(&dir).map_err(|error| {
+        std::fs::create_dir_all(&dir).map_err(|error| {
             Failure::usage(format!(
                 "--output {}: cannot create the directory: {error}",
                 dir.display()
@@ -64,7 +64,7 @@ impl Output {
     /// Creates a subdirectory for one of several runs.
     pub(crate) fn subdirectory(&self, name: &str) -> Result<PathBuf, Failure> {
         let dir = self.dir.join(name);
-        runtime::fs::create_dir_all(&dir)
+        std::fs::create_dir_all(&dir)
             .map_err(|error| Failure::usage(format!("{}: {error}", dir.display())))?;
         Ok(dir)
     }

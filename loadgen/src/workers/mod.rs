@@ -29,3 +29,4 @@ pub(crate) mod thread_load;
 pub(crate) mod throttle;
 mod transaction;
 pub(crate) mod verifier;
+mod worker_thread;

@@ -4,20 +4,19 @@ use crate::exit::Failure;
 use crate::load::payload::Payloads;
 use crate::load::schedule::Schedule;
 use crate::options::args::Args;
-use crate::options::io;
 use crate::workers::consumer::{Consumer, ConsumerOutcome};
 use crate::workers::layout::Layout;
 use crate::workers::producer::{Producer, ProducerOutcome};
 use crate::workers::progress::{Interval, Progress};
 use crate::workers::thread_load::{self, ThreadLoad};
+use crate::workers::worker_thread::{WorkerThread, is_simulated};
 use runtime::clock::{self, Nanos};
-use runtime::{Runtime, process, thread, timer};
+use runtime::{thread, timer};
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
-type Work<T> = JoinHandle<Result<Vec<T>, String>>;
+type Work<T> = WorkerThread<Vec<T>>;
 
 /// The parameters of a run that every worker needs.
 #[derive(Clone)]
@@ -67,14 +66,11 @@ pub(crate) struct WorkerPool {
     producers: Vec<Work<ProducerOutcome>>,
 }
 
-fn cannot_spawn(error: std::io::Error) -> Failure {
-    Failure::own(format!("cannot start a thread: {error}"))
-}
-
 /// Splits this machine's part of `count` workers over at most half of its cores.
 fn over_threads(count: usize, share: (usize, usize)) -> Vec<Vec<usize>> {
     let mine: Vec<usize> = (0..count).filter(|worker| worker % share.1 == share.0).collect();
-    let threads = mine.len().min((thread::cpus().len() / 2).max(1));
+    let cpus = if is_simulated() { 4 } else { thread::cpus().len() };
+    let threads = mine.len().min((cpus / 2).max(1));
     let mut split = vec![Vec::new(); threads];
     mine.into_iter().enumerate().for_each(|(at, worker)| split[at % threads].push(worker));
     split
@@ -88,16 +84,14 @@ impl WorkerPool {
         let mut consumers = Vec::new();
         for workers in over_threads(job.args.member_count(), job.share) {
             let job = job.clone();
-            let spawned = thread::spawn("consumer", None, move || {
-                process::precise_timers();
-                let runtime = Runtime::new(io::io_of(job.args.io)).map_err(|e| io::explain(&e))?;
+            let spawned = WorkerThread::start("consumer", job.args.io, async move || {
                 let make = |worker: usize| job.consumer(worker / count, worker % count);
                 let consumers: Vec<_> = workers.into_iter().map(make).collect();
                 let work = all(consumers.into_iter().map(Consumer::run));
-                let ended = runtime.block_on(thread_load::measured(&job.progress, work));
+                let ended = thread_load::measured(&job.progress, work).await;
                 with_load(ended, |outcome: &mut ConsumerOutcome| &mut outcome.thread)
             });
-            consumers.push(spawned.map_err(cannot_spawn)?);
+            consumers.push(spawned?);
         }
         Ok(Self { job, lost: Vec::new(), consumers, producers: Vec::new() })
     }
@@ -112,9 +106,7 @@ impl WorkerPool {
         let plan = self.job.args.plan();
         for workers in over_threads(count, self.job.share) {
             let (job, plan, payloads) = (self.job.clone(), plan.clone(), Arc::clone(payloads));
-            let spawned = thread::spawn("producer", None, move || {
-                process::precise_timers();
-                let runtime = Runtime::new(io::io_of(job.args.io)).map_err(|e| io::explain(&e))?;
+            let spawned = WorkerThread::start("producer", job.args.io, async move || {
                 let make = |number: usize| Producer {
                     schedule: Schedule::new(
                         plan.clone(),
@@ -142,10 +134,10 @@ impl WorkerPool {
                     timer::sleep_until(start).await;
                     all(producers.into_iter().map(Producer::run)).await
                 };
-                let ended = runtime.block_on(thread_load::measured(&job.progress, work));
+                let ended = thread_load::measured(&job.progress, work).await;
                 with_load(ended, |outcome: &mut ProducerOutcome| &mut outcome.thread)
             });
-            self.producers.push(spawned.map_err(cannot_spawn)?);
+            self.producers.push(spawned?);
         }
         Ok(())
     }
@@ -155,11 +147,11 @@ impl WorkerPool {
     }
 
     pub(crate) fn consumers_gone(&self) -> bool {
-        self.consumers.iter().any(JoinHandle::is_finished)
+        self.consumers.iter().any(WorkerThread::is_finished)
     }
 
     pub(crate) fn is_producing(&self) -> bool {
-        !self.producers.iter().all(JoinHandle::is_finished)
+        !self.producers.iter().all(WorkerThread::is_finished)
     }
 
     /// Collects the outcomes of the producer threads that exit before the deadline `by`.
@@ -179,11 +171,10 @@ impl WorkerPool {
 
 /// Returns the outcomes of a thread's producers or consumers. The measurement of how busy the
 /// thread was is stored in the first outcome.
-fn with_load<T, E: std::fmt::Debug>(
-    ended: Result<(Result<Vec<T>, String>, ThreadLoad), E>,
+fn with_load<T>(
+    (outcomes, load): (Result<Vec<T>, String>, ThreadLoad),
     field: impl Fn(&mut T) -> &mut ThreadLoad,
 ) -> Result<Vec<T>, String> {
-    let (outcomes, load) = ended.expect("only the simulated runtime stops");
     let mut outcomes = outcomes?;
     if let Some(first) = outcomes.first_mut() {
         *field(first) = load;
@@ -191,20 +182,20 @@ fn with_load<T, E: std::fmt::Debug>(
     Ok(outcomes)
 }
 
-async fn gather<T>(threads: Vec<Work<T>>, what: &str, by: Nanos, lost: &mut Vec<String>) -> Vec<T> {
+async fn gather<T: Send + 'static>(
+    threads: Vec<Work<T>>,
+    what: &str,
+    by: Nanos,
+    lost: &mut Vec<String>,
+) -> Vec<T> {
     let mut all = Vec::new();
     for thread in threads {
         while !thread.is_finished() && clock::now() < by {
             timer::sleep(Duration::from_millis(5)).await;
         }
-        if !thread.is_finished() {
-            lost.push(format!("a {what} thread did not stop"));
-            continue;
-        }
-        match thread.join() {
-            Ok(Ok(outcomes)) => all.extend(outcomes),
-            Ok(Err(why)) => lost.push(format!("a {what} thread: {why}")),
-            Err(_) => lost.push(format!("a {what} thread panicked")),
+        match thread.into_outcomes() {
+            Ok(outcomes) => all.extend(outcomes),
+            Err(why) => lost.push(format!("a {what} thread: {why}")),
         }
     }
     all

@@ -2,6 +2,7 @@
 
 use crate::histogram::Latency;
 use crate::workers::progress::{Progress, Window};
+use crate::workers::worker_thread::is_simulated;
 use runtime::busy_time::BusyTime;
 use runtime::clock::{self, Nanos};
 use runtime::{race, timer};
@@ -37,7 +38,7 @@ impl ThreadLoad {
     }
 
     async fn watch(&mut self, progress: &Progress) {
-        let (busy, mut first) = (BusyTime::of_this_thread(), None);
+        let (busy, mut first) = ((!is_simulated()).then(BusyTime::of_this_thread), None);
         for tick in 0u64.. {
             let due = clock::now() + Duration::from_millis(TICK_MS);
             timer::sleep_until(due).await;
@@ -46,7 +47,7 @@ impl ThreadLoad {
                 continue;
             }
             self.on_tick(due, now, window);
-            if tick % 10 == 0 && window.contains(now) {
+            if let Some(busy) = busy.as_ref().filter(|_| tick % 10 == 0 && window.contains(now)) {
                 let total = busy.total();
                 let (since, before) = *first.get_or_insert((now, total));
                 let spent = total.saturating_sub(before).as_nanos() as f64;
