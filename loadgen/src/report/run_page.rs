@@ -385,7 +385,7 @@ fn partitions(result: &RunResult, body: &mut String) {
                 p.partition.to_string(),
                 p.leader.clone(),
                 thousands(p.acknowledged_records as f64),
-                thousands(p.max_lag_records as f64),
+                records(p.max_lag_records),
             ]
         })
         .collect();

@@ -190,7 +190,7 @@ fn lags(result: &RunResult, line: &mut dyn FnMut(String)) {
         "lag sampled every {} s; drained in {}, {} records behind at the end",
         result.lag.interval_s,
         result.lag.drain_s.map_or("(not drained)".to_owned(), |s| format!("{s:.3} s")),
-        result.lag.end_records
+        crate::numbers::records(result.lag.end_records)
     ));
 }
 

@@ -11,6 +11,7 @@ use crate::run::outages;
 use crate::run::validity::{self, bottleneck, invalid_reasons_and_notes};
 use crate::run::verification::verify;
 use crate::verdict::error_codes;
+use crate::verdict::reason::Cause;
 use crate::verdict::result::{
     Batches, FORMAT, FORMAT_VERSION, Lag, Latencies, LatencyFound, ProcessUsed, RackTraffic,
     Resources, RunResult, ThrottleFound, Throttling, Throughput, TransactionsFound,
@@ -82,17 +83,17 @@ fn latencies(produced: &ProducerOutcome, consumed: &Consumed) -> Latencies {
 }
 
 fn lag(found: &Measurements<'_>) -> Lag {
-    let sampler = found.sampler;
+    let accounting = &found.monitor.accounting;
+    let samples = &accounting.lag;
     Lag {
-        interval_s: found.args.lag_interval.as_secs_f64(),
-        samples: sampler.samples.len() as u64,
-        samples_measured: sampler.samples.iter().filter(|one| found.window.contains(one.at)).count()
-            as u64,
-        errors: sampler.errors,
-        groups: sampler.groups(found.window.start(), found.window.end()),
-        drain_s: found.drained,
-        worst: sampler.worst(),
-        end_records: sampler.last().map_or(0, |sample| sample.behind.iter().sum()),
+        interval_s: samples.interval.as_secs_f64(),
+        samples: samples.count() as u64,
+        samples_measured: samples.measured(found.window).len() as u64,
+        errors: found.drain.errors,
+        groups: samples.groups(found.window, &accounting.history),
+        drain_s: found.drain.is_complete.then(|| accounting.history.drain_s()),
+        worst: samples.worst(),
+        end_records: accounting.total_lag(),
     }
 }
 
@@ -190,7 +191,7 @@ pub(crate) fn evaluate(mut found: Measurements<'_>) -> RunResult {
     let (latency, lag, met) =
         (latencies(&produced, &consumed), lag(&found), throughput.schedule_met);
     let limited = own_limit(&found, &produced, &consumed, (&latency, &lag), met);
-    let (invalid, notes) = invalid_reasons_and_notes(
+    let (mut invalid, notes) = invalid_reasons_and_notes(
         &found,
         &produced,
         &consumed,
@@ -198,6 +199,11 @@ pub(crate) fn evaluate(mut found: Measurements<'_>) -> RunResult {
         limited.as_ref(),
         met,
     );
+    let behind = validity::consumers_behind(&found, &consumed, &lag, throughput.acknowledged_per_s);
+    let bottleneck = bottleneck(&found, &produced, limited.as_ref(), met, behind.is_some());
+    let undrained = invalid.iter().position(|reason| reason.cause == Cause::NotDrained);
+    let at = undrained.unwrap_or(invalid.len());
+    invalid.splice(at..at, behind);
     let mut result = RunResult {
         format: FORMAT.to_owned(),
         format_version: FORMAT_VERSION,
@@ -234,12 +240,12 @@ pub(crate) fn evaluate(mut found: Measurements<'_>) -> RunResult {
         backlog: found.backlog.take(),
         cold_reads: found.cold_reads.take(),
         racks: args.client_rack.as_ref().map(|_| racks(&produced, &consumed)),
-        partitions: found.sampler.partitions(&acknowledged_by_slot(&found)),
+        partitions: found.monitor.accounting.lag.partitions(&acknowledged_by_slot(&found)),
         series: std::mem::take(&mut found.monitor.samples),
         heat: std::mem::take(&mut found.monitor.heat),
         verification,
         objectives: Vec::new(),
-        bottleneck: bottleneck(&found, &produced, limited.as_ref(), met),
+        bottleneck,
         own_limit: limited.map(|limited| limited.limit),
         invalid,
         notes,
@@ -275,10 +281,7 @@ fn exit_status(found: &Measurements<'_>, result: &RunResult) -> ExitStatus {
         + verified.aborted_read
         > 0;
     let outcome = |name: &str| result.objectives.iter().any(|o| o.outcome == name);
-    // No lag sample succeeded after the measurement ended, so the cluster counts as unreachable.
-    let gone = found.sampler.errors > 0
-        && found.sampler.last().is_none_or(|last| last.at < found.window.end())
-        && !result.invalid.is_empty();
+    let gone = found.drain.is_unanswered && !result.invalid.is_empty();
     if found.abort == Some(AbortReason::Interrupted) {
         ExitStatus::Interrupted
     } else if found.args.consumer_count() > 0 && broken {

@@ -3,13 +3,14 @@
 
 use crate::exit::{ExitStatus, Failure};
 use crate::load::payload::Payloads;
-use crate::options::args::{Acks, Args};
+use crate::options::args::Args;
 use crate::options::faults::Fault;
 use crate::report;
 use crate::run::backlog::Backlog;
+use crate::run::drain::{Drain, drain};
 use crate::run::evaluation::{AbortReason, Measurements, Reread, evaluate};
-use crate::run::lag::LagSampler;
 use crate::run::liveness::LivenessProbe;
+use crate::run::log_ends::LogEnds;
 use crate::run::metrics_server::MetricsServer;
 use crate::run::monitor::Monitor;
 use crate::run::replicas::ReplicaMonitor;
@@ -37,7 +38,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::path::Path;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, channel};
@@ -55,12 +55,9 @@ const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// `DRAIN_MIN`.
 const DRAIN_AFTER_ABORT: Duration = Duration::from_secs(2);
 const DRAIN_MIN: Duration = Duration::from_secs(2);
-/// With `acks=0`, missing records count as lost once none has arrived for this long.
-const UNACKNOWLEDGED_QUIET: Duration = Duration::from_secs(1);
-/// The timeout for collecting the outcomes of the producers or of the consumers. With the timeouts
-/// for the last lag sample and the clean-up, it ensures that a run ends whatever the cluster does.
+/// The timeout for collecting the outcomes of the producers or of the consumers. With the timeout
+/// for the clean-up, it ensures that a run ends whatever the cluster does.
 const WORKERS_TIMEOUT: Duration = STOP_WITHIN.saturating_add(Duration::from_secs(1));
-const LAST_SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum size of a single-record batch, excluding the record's key and value.
 const BATCH_OVERHEAD: usize = 61 + 40;
@@ -146,7 +143,7 @@ impl Ready {
         let cluster = cluster::identify(&mut connection, target, &views).await;
         let mut layout = Layout::new(views.clone());
         layout.racks = racks(&mut connection, args, &views, &layout).await?;
-        // With `--agents`, this process connects to the leaders only to sample lag.
+        // With `--agents`, this process connects to the leaders only for their log end offsets.
         if args.agents.is_none() || args.consumer_count() > 0 {
             let can_move = cluster.replication_factor != Some(1);
             layout = with_reachable_leaders(layout, &servers, &args.client(), can_move).await?;
@@ -161,11 +158,9 @@ impl Ready {
         check_record_size(&args, &topic_settings)?;
         check_open_files(&args, &layout)?;
         let args = Arc::new(args);
-        let progress = Arc::new(Progress::new(&args, vec![0; layout.slots()]));
         // Start at the current log end offsets, because existing records do not belong to this run.
         let starts = if args.consumer_count() > 0 {
-            let mut probe = LagSampler::new(&args, &layout, &servers, run, &progress, None);
-            probe.first_ends().await.map_err(Failure::unreachable)?
+            LogEnds::new(&args, &layout, &servers).first().await.map_err(Failure::unreachable)?
         } else {
             vec![0; layout.slots()]
         };
@@ -216,11 +211,6 @@ impl Ready {
             |topic: &str| self.retention[topic].may_delete(clock::now().since(began));
         let kept = reader.read_again(&read, may_be_trimmed, || session.is_interrupted()).await;
         kept.map_or_else(Reread::Failed, Reread::Done)
-    }
-
-    fn sampler(&self, csv: Option<&Path>) -> LagSampler {
-        let Job { layout, servers, run, progress, .. } = &self.job;
-        LagSampler::new(&self.args, layout, servers, *run, progress, csv)
     }
 }
 
@@ -278,7 +268,7 @@ fn check_open_files(args: &Args, layout: &Layout) -> Result<(), Failure> {
 
 /// Performs one run. Returns its result and the effective options, which reflect the topic's actual
 /// partition count.
-async fn measure(
+pub(crate) async fn measure(
     args: &Args,
     target: &Target,
     session: &Session,
@@ -313,26 +303,25 @@ async fn measure(
     let opens = start + args.warmup.longest();
     let planned = Window::new(opens, opens + measured);
     progress.begin(start, planned);
-    let started_unix_ms = clock::unix_ms();
+    let started_unix_ms = clock::unix_ms() + (start.since(clock::now()) / 1_000_000) as i64;
     let payloads = ready.payloads.take().expect("Ready::of creates the payloads");
     workers.produce(&payloads, start, planned).await?;
     drop(payloads);
 
-    let mut monitor = Monitor::new(&args, &progress, target, planned, dir, metrics_server);
-    let watched = watch(&ready, &mut workers, target, session, &mut monitor, dir).await;
-    let Watched { window, abort: cut, mut sampler, faults, replicas: copies, backlog, cold_reads } =
-        watched;
+    let mut monitor = Monitor::new(&ready.job, target, dir, metrics_server);
+    let watched = watch(&ready, &mut workers, target, session, &mut monitor).await;
+    let Watched { window, abort: cut, faults, replicas: copies, backlog, cold_reads } = watched;
     let limit = drain_deadline(&args, window, cut.is_some());
-    let drained = match &cut {
-        Some(AbortReason::Unreachable(_)) => None,
-        _ => drain(&ready, &mut sampler, &mut monitor, limit).await,
+    let drain = match &cut {
+        Some(AbortReason::Unreachable(_)) => Drain::default(),
+        _ => race(drain(&ready.job, limit), keep_ticking(&ready, &workers, &mut monitor)).await,
     };
-    let _ = within(LAST_SAMPLE_TIMEOUT, sampler.sample()).await;
     workers.stop_consumers();
     let produced = workers.produced(clock::now() + WORKERS_TIMEOUT).await;
     let consumed = workers.consumed(clock::now() + WORKERS_TIMEOUT).await;
+    monitor.accounting.is_incomplete |= !workers.lost().is_empty();
     monitor.finish(&ready.intervals);
-    let again = ready.read_again(drained.is_some() && cut.is_none(), session).await;
+    let again = ready.read_again(drain.is_complete && cut.is_none(), session).await;
     let is_interrupted = matches!(again, Reread::Failed(_)) && session.is_interrupted();
     let cut = cut.or(is_interrupted.then_some(AbortReason::Interrupted));
     if !matches!(cut, Some(AbortReason::Unreachable(_))) {
@@ -356,9 +345,8 @@ async fn measure(
         window,
         produced,
         consumed,
-        drained,
+        drain,
         reread: again,
-        sampler: &sampler,
         monitor,
         layout: &ready.job.layout,
         faults,
@@ -373,7 +361,6 @@ struct Watched {
     /// The actual measurement window.
     window: Window,
     abort: Option<AbortReason>,
-    sampler: LagSampler,
     faults: Vec<FaultFound>,
     replicas: Option<CopiesFound>,
     backlog: Option<BacklogFound>,
@@ -388,11 +375,8 @@ async fn watch(
     target: &Target,
     session: &Session,
     monitor: &mut Monitor<'_>,
-    dir: &Path,
 ) -> Watched {
     let (args, progress) = (&ready.args, &ready.job.progress);
-    let csv = dir.join("lag.csv");
-    let sampler = Rc::new(RefCell::new(Some(ready.sampler(Some(&csv)))));
     let mut backlog = Backlog::of(args);
     let (watching, fault_active) = (Cell::new(true), Cell::new(false));
     let faults = RefCell::new(Vec::new());
@@ -404,7 +388,7 @@ async fn watch(
         let is_late = |cut: &(Nanos, AbortReason)| clock::now() > cut.0 + WORKERS_TIMEOUT;
         while workers.is_producing() && !cut.as_ref().is_some_and(is_late) {
             session.until(monitor.next_wake()).await;
-            monitor.tick(&ready.intervals, &sampler.borrow());
+            tick(ready, workers, monitor);
             monitor.scrape_stages().await;
             if let Some(window) = monitor.settled() {
                 workers.settle(window);
@@ -429,22 +413,19 @@ async fn watch(
         watching.set(false);
         cut
     };
-    let sampling = keep_sampling(&sampler, &watching, progress.end_of(0), args.lag_interval);
     let injecting = inject_faults(ready, target, &watching, &fault_active, &faults);
     let listen = liveness.watch(&watching, &fault_active);
     let replica_monitor = ReplicaMonitor::of(&ready.job.layout);
     let count = replica_monitor.watch(args, target.servers(), &watching);
     let cold = cold_reads::watch(&ready.job, |held| workers.hold_consumers(held), &watching);
-    let others = both(sampling, both(injecting, both(listen, count)));
+    let others = both(injecting, both(listen, count));
     let ((cut, cold_reads), _) = both(both(work, cold), others).await;
     let window = measured_window(args, progress.window(), cut.as_ref().map(|(at, _)| *at));
     monitor.close();
     monitor.scrape_stages().await;
-    let sampler = sampler.borrow_mut().take().expect("the sampler is put back after each sample");
     Watched {
         window,
         abort: cut.map(|(_, cut)| cut),
-        sampler,
         faults: faults.into_inner(),
         replicas: replica_monitor.found(),
         backlog: backlog.map(Backlog::found),
@@ -546,6 +527,13 @@ impl Workers {
         }
     }
 
+    fn reported_until(&self) -> Option<Nanos> {
+        match self {
+            Self::Local(_) => None,
+            Self::Remote(conductor) => conductor.reported_until(),
+        }
+    }
+
     fn clocks(&self) -> Vec<crate::verdict::result::AgentClock> {
         match self {
             Self::Local(_) => Vec::new(),
@@ -554,39 +542,16 @@ impl Workers {
     }
 }
 
-/// Samples consumer lag at multiples of `every` from `origin`, so that a sample is fresh at the end
-/// of each second. The `sampler` cell holds `None` while a sample is in progress.
-async fn keep_sampling(
-    sampler: &RefCell<Option<LagSampler>>,
-    watching: &Cell<bool>,
-    origin: Nanos,
-    every: Duration,
-) {
-    let every_ns = (every.as_nanos() as u64).max(1);
-    let after = |now: Nanos| Nanos(origin.0 + (now.since(origin) / every_ns + 1) * every_ns);
-    let mut next = after(clock::now());
-    while watching.get() {
-        let step = clock::now() + Duration::from_millis(20);
-        timer::sleep_until(next.min(step)).await;
-        if clock::now() < next {
-            continue;
-        }
-        next = after(clock::now());
-        let taken = sampler.borrow_mut().take();
-        if let Some(mut taken) = taken {
-            let over = async {
-                while watching.get() {
-                    timer::sleep(Duration::from_millis(20)).await;
-                }
-                timer::sleep(LAST_SAMPLE_TIMEOUT).await;
-                false
-            };
-            let looked = async { taken.sample().await.is_ok() || watching.get() };
-            if !race(looked, over).await {
-                taken.forget_connections();
-            }
-            *sampler.borrow_mut() = Some(taken);
-        }
+fn tick(ready: &Ready, workers: &Workers, monitor: &mut Monitor<'_>) {
+    monitor.accounting.is_incomplete |= !workers.lost().is_empty();
+    monitor.tick(&ready.intervals, workers.reported_until());
+}
+
+/// Monitors the run until the future is dropped.
+async fn keep_ticking<T>(ready: &Ready, workers: &Workers, monitor: &mut Monitor<'_>) -> T {
+    loop {
+        timer::sleep_until(monitor.next_wake()).await;
+        tick(ready, workers, monitor);
     }
 }
 
@@ -642,49 +607,6 @@ fn drain_deadline(args: &Args, window: Window, is_aborted: bool) -> Nanos {
     match is_aborted {
         true => clock::now() + DRAIN_AFTER_ABORT,
         false => (window.end() + args.drain_timeout).max(clock::now() + DRAIN_MIN),
-    }
-}
-
-/// Waits until the groups have consumed every record. Returns the seconds that this took, or `None`
-/// if `limit` passed first.
-async fn drain(
-    ready: &Ready,
-    sampler: &mut LagSampler,
-    monitor: &mut Monitor<'_>,
-    limit: Nanos,
-) -> Option<f64> {
-    let (args, progress, start) = (&ready.args, &ready.job.progress, clock::now());
-    let mut last_change = (progress.consumed.load(Relaxed), start);
-    if args.consumer_count() == 0 {
-        return Some(0.0);
-    }
-    loop {
-        match timer::before(Some(limit), sampler.is_drained()).await {
-            Some(Ok(true)) if args.acks != Acks::None => {
-                return Some(clock::now().since(start) as f64 / 1e9);
-            }
-            // Without acknowledgements, records may still be on their way to the log end.
-            Some(Ok(true)) => {
-                let consumed = progress.consumed.load(Relaxed);
-                if consumed != last_change.0 {
-                    last_change = (consumed, clock::now());
-                }
-                let has_all = consumed >= progress.acked.load(Relaxed) * u64::from(args.groups);
-                if has_all || clock::now() >= last_change.1 + UNACKNOWLEDGED_QUIET {
-                    return Some(last_change.1.since(start) as f64 / 1e9);
-                }
-            }
-            None => {
-                sampler.forget_connections();
-                return None;
-            }
-            _ if clock::now() >= limit => return None,
-            _ => {}
-        }
-        timer::sleep(Duration::from_millis(5)).await;
-        if clock::now() >= monitor.next_wake() {
-            monitor.tick(&ready.intervals, &None);
-        }
     }
 }
 

@@ -12,8 +12,10 @@ const DELAY_SHARE_MAX: f64 = 0.5;
 const STALL_MS: f64 = 250.0;
 /// A thread that is busy for this fraction of the time cannot go faster.
 const SATURATED: f64 = 0.9;
-/// Requests queue at the broker if the median service time is this many times the shortest one.
+/// Requests wait at the broker if their mean service time is this many times the shortest one.
 const QUEUED_RATIO: f64 = 1.8;
+/// The path to the brokers has spare capacity if it was busy for less than this fraction of the time.
+const PATH_BUSY_MAX: f64 = 0.5;
 /// `--max-in-flight` is the bottleneck if it blocks a connection for more than this fraction of the
 /// time. `--buffer-memory` is the bottleneck if it delays more than this fraction of the records.
 const FULL_SHARE: f64 = 0.5;
@@ -100,17 +102,23 @@ impl Evidence<'_, '_> {
     }
 
     /// Detects that `--max-in-flight` or `--buffer-memory` limited the throughput: the producers
-    /// waited for responses although no request was queued at the broker.
+    /// waited for responses although the path to the brokers provably had spare capacity.
     fn round_trips(&self) -> Option<Limited> {
         let (args, produced) = (self.found.args, self.produced);
-        let service_ms = self.latency.service.p50_ms?;
-        let is_queued = service_ms > QUEUED_RATIO * produced.pace.service_min_ns? as f64 / 1e6;
-        let is_disturbed = produced.throttle.responses + produced.retries > 0;
-        if is_queued || is_disturbed || self.is_open_loop() && !self.is_behind {
+        let (at_limit, seconds) = (&produced.pace.service_at_limit, self.found.window.seconds());
+        let (service_ms, shortest_ms) =
+            (at_limit.mean_ms()?, produced.pace.service_min_ns? as f64 / 1e6);
+        // A request occupies the narrowest part of the path for at most the time by which its
+        // service exceeds the shortest one. A low percentile leaves out random delays.
+        let occupied_ms = at_limit.percentile_ms(10.0)? - shortest_ms;
+        let is_busy = at_limit.count() as f64 * occupied_ms / 1e3 >= PATH_BUSY_MAX * seconds;
+        let is_queued = service_ms > QUEUED_RATIO * shortest_ms;
+        let is_disturbed = produced.throttle.responses + produced.retries + produced.failed > 0;
+        if is_busy || is_queued || is_disturbed || self.is_open_loop() && !self.is_behind {
             return None;
         }
         let full_s = produced.pace.window_full_ns as f64 / 1e9;
-        let (limit, what) = if full_s > FULL_SHARE * self.found.window.seconds() {
+        let (limit, what) = if full_s > FULL_SHARE * seconds {
             let (requests, bytes) = (args.max_in_flight, args.batch_size);
             let what = format!("--max-in-flight {requests} and --batch-size {bytes}");
             (OwnLimit::InFlightRequests, what)
@@ -130,7 +138,7 @@ impl Evidence<'_, '_> {
         let (args, latency) = (self.found.args, self.latency);
         let busy = self.consumed.total.thread.busy_share;
         let is_growing = self.lag.groups.iter().any(|group| group.trend == "growing");
-        let is_behind = is_growing || self.found.drained.is_none();
+        let is_behind = is_growing || !self.found.drain.is_complete;
         let catches_up = args.backlog + args.cold_backlog > 0.0 || args.late_groups > 0;
         let why = match dominating(&latency.consumer_lateness, &latency.end_to_end, false) {
             Some((own, whole)) => format!(

@@ -2,7 +2,7 @@
 
 use crate::histogram::Latency;
 use crate::options::args::Args;
-use crate::run::lag::LagSampler;
+use crate::run::drain::Drain;
 use crate::run::monitor::Monitor;
 use crate::run::target::Target;
 use crate::verdict::result::{
@@ -52,9 +52,8 @@ pub(crate) struct Measurements<'r> {
     pub(crate) window: Window,
     pub(crate) produced: Vec<ProducerOutcome>,
     pub(crate) consumed: Vec<ConsumerOutcome>,
-    pub(crate) drained: Option<f64>,
+    pub(crate) drain: Drain,
     pub(crate) reread: Reread,
-    pub(crate) sampler: &'r LagSampler,
     pub(crate) monitor: Monitor<'r>,
     pub(crate) layout: &'r Layout,
     pub(crate) faults: Vec<FaultFound>,
@@ -122,6 +121,8 @@ pub(super) struct Consumed {
     pub(super) redelivered: u64,
     /// The longest pause of each consumer, in nanoseconds.
     pub(super) pauses_ns: Vec<u64>,
+    /// By group, the most records that one of its consumers processed during the measurement.
+    pub(super) busiest: BTreeMap<usize, u64>,
 }
 
 pub(super) fn merge_consumers(parts: Vec<ConsumerOutcome>) -> Consumed {
@@ -132,18 +133,20 @@ pub(super) fn merge_consumers(parts: Vec<ConsumerOutcome>) -> Consumed {
         seen: BTreeMap::new(),
         redelivered: 0,
         pauses_ns: Vec::new(),
+        busiest: BTreeMap::new(),
     };
     for part in parts {
         if part.consumed_in_window > 0 || part.pause_ns > 0 {
             all.pauses_ns.push(part.pause_ns);
         }
+        let busiest = all.busiest.entry(part.group).or_default();
+        *busiest = part.consumed_in_window.max(*busiest);
         all.e2e.add(&part.e2e);
         all.warmup_e2e.add(&part.warmup_e2e);
         let total = &mut all.total;
         for (total, part) in [
             (&mut total.consumed, part.consumed),
             (&mut total.consumed_in_window, part.consumed_in_window),
-            (&mut total.bytes_in_window, part.bytes_in_window),
             (&mut total.before_plan, part.before_plan),
             (&mut total.duplicates, part.duplicates),
             (&mut total.out_of_order, part.out_of_order),

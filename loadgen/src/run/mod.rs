@@ -1,17 +1,19 @@
 //! The execution and monitoring of one run, from topic creation to its result.
 
+pub(crate) mod accounting;
 mod backlog;
 pub(crate) mod broker_stages;
 mod cluster;
 mod cold_reads;
+mod drain;
 pub(crate) mod embedded;
 pub(crate) mod environment;
 pub(crate) mod evaluation;
 pub(crate) mod execute;
 pub(crate) mod kafka_perf;
-pub(crate) mod lag;
 mod limits;
 pub(crate) mod liveness;
+mod log_ends;
 mod measurements;
 pub(crate) mod metrics_server;
 pub(crate) mod monitor;

@@ -1,21 +1,18 @@
 //! Decides whether a run is valid, which side was the bottleneck, and which caveats apply.
 
 use crate::options::args::{Acks, Args};
+use crate::run::accounting::keeping_up::{ACHIEVED_MIN, SHORT_S};
 use crate::run::limits::Limited;
 use crate::run::measurements::{AbortReason, Consumed, Measurements, Reread};
 use crate::verdict::assertions::Assertion;
 use crate::verdict::reason::{Cause, Reason};
-use crate::verdict::result::{FaultFound, Verification};
+use crate::verdict::result::{FaultFound, Lag, Verification};
 use crate::workers::producer::ProducerOutcome;
 
-/// The fraction of the scheduled records that must be acknowledged during the measurement.
-const ACHIEVED_MIN: f64 = 0.99;
+/// A consumer that spends this fraction of the measurement in `--consumer-delay` is slow on purpose.
+const BUSY_ON_PURPOSE: f64 = 0.5;
 /// CPU steal time above this fraction gets a note.
 const STOLEN_MAX: f64 = 0.02;
-/// In a measurement shorter than this number of seconds, one brief stall looks like a growing
-/// queue. Such a run counts as behind schedule only if its latency grows by `SHORT_GROWTH_S`.
-const SHORT_S: f64 = 2.0;
-const SHORT_GROWTH_S: f64 = 0.5;
 /// A fault that starts more than this number of seconds after its scheduled time causes a note in
 /// the report.
 const FAULT_LATE_S: f64 = 0.25;
@@ -30,19 +27,50 @@ const CLOCK_ERROR_MAX: f64 = 0.1;
 
 /// The fraction of the scheduled rate that was acknowledged.
 pub(super) fn schedule_met(found: &Measurements<'_>, produced: &ProducerOutcome) -> f64 {
-    let (seconds, offered) = (found.window.seconds(), (produced.sent + produced.unsent).max(1));
+    let offered = (produced.sent + produced.unsent).max(1);
     let share = |records: u64| (records as f64 / offered as f64).min(1.0);
     if found.args.plan().is_none() {
         return share(produced.acked_in_window);
     }
-    let is_steady = produced.pace.is_steady(seconds);
-    if seconds < SHORT_S || found.args.num_records.is_some() {
-        let slope = produced.pace.slope().filter(|_| !is_steady).unwrap_or(0.0);
-        let growth_s = seconds * slope / (1.0 + slope);
-        return share(produced.acked) / if growth_s > SHORT_GROWTH_S { 1.0 + slope } else { 1.0 };
+    let history = &found.monitor.accounting.history;
+    let window = history.scheduled_part(found.window);
+    let is_brief = window.seconds() < SHORT_S || found.args.num_records.is_some();
+    if (is_brief || produced.acked == offered) && history.are_acknowledgements_level(window) {
+        return share(produced.acked);
     }
-    // With a steady latency, records still in flight at the end do not count as a missed rate.
-    if is_steady && produced.acked == offered { 1.0 } else { share(produced.acked_in_window) }
+    // A run with `--num-records` lasts until its last acknowledgement, but its schedule does not.
+    match found.args.num_records {
+        Some(_) => share(history.acknowledged_in(window)),
+        None => share(produced.acked_in_window),
+    }
+}
+
+/// The reason why the run did not carry its load to the consumers: the lag of a group grew, and no
+/// option asked for that.
+pub(super) fn consumers_behind(
+    found: &Measurements<'_>,
+    consumed: &Consumed,
+    lag: &Lag,
+    acknowledged_per_s: f64,
+) -> Option<Reason> {
+    let args = found.args;
+    let pauses_groups = args.backlog + args.cold_backlog > 0.0 || args.scale_consumers;
+    if args.plan().is_none() || found.abort.is_some() || pauses_groups {
+        return None;
+    }
+    let is_on_purpose = |group: usize| {
+        let records = consumed.busiest.get(&group).copied().unwrap_or(0);
+        let busy_s = records as f64 * args.record_delay_ns() as f64 / 1e9;
+        args.is_late(group) || busy_s >= BUSY_ON_PURPOSE * found.window.seconds()
+    };
+    let growing =
+        lag.groups.iter().filter(|one| one.trend == "growing" && !is_on_purpose(one.group));
+    let growths = growing.filter_map(|one| Some((one.group, one.growth_per_s?)));
+    let (group, growth) = growths.max_by(|a, b| a.1.total_cmp(&b.1))?;
+    Some(Cause::ConsumersBehind.with(format!(
+        ": the lag of group {group} grew by {growth:.0} of the {acknowledged_per_s:.0} records/s \
+         that were acknowledged"
+    )))
 }
 
 pub(super) fn is_behind(found: &Measurements<'_>, met: f64) -> bool {
@@ -61,11 +89,13 @@ pub(super) fn bottleneck(
     produced: &ProducerOutcome,
     limited: Option<&Limited>,
     met: f64,
+    are_consumers_behind: bool,
 ) -> Option<String> {
     if limited.is_some_and(|limited| limited.invalidates) {
         return Some("generator".to_owned());
     }
-    (is_behind(found, met) || has_failed_records(found, produced)).then(|| "cluster".to_owned())
+    (is_behind(found, met) || has_failed_records(found, produced) || are_consumers_behind)
+        .then(|| "cluster".to_owned())
 }
 
 /// The generator's p99 delay and the produce p99, if the delay exceeds both 1 ms and `share` of the
@@ -128,7 +158,7 @@ fn check_loss_detection(
     if found.abort.is_some() {
         return;
     }
-    if found.args.consumer_count() > 0 && found.drained.is_none() {
+    if found.args.consumer_count() > 0 && !found.drain.is_complete {
         invalid.push(Cause::NotDrained.with(" within --drain-timeout, so loss is unknown"));
     }
     match &found.reread {
@@ -278,7 +308,7 @@ pub(super) fn invalid_reasons_and_notes(
     invalid.extend(cold_reads_missed(found, verification).map(other));
     notes.extend(faults_injected_late(found));
     check_loss_detection(found, &mut invalid, &mut notes);
-    let missing = found.monitor.write_errors().chain(found.sampler.write_error());
+    let missing = found.monitor.write_errors();
     notes.extend(missing.map(|why| format!("the result is incomplete: {why}")));
     (invalid, notes)
 }
@@ -296,7 +326,7 @@ fn notes_on_timing(found: &Measurements<'_>, consumed: &Consumed) -> Vec<String>
         };
         notes.push(format!(
             "{}: the clock error is at most {:.3} ms; end-to-end latency between agents is accurate \
-             to {uncertain:.3} ms{much}; lag uses positions that are up to 100 ms old",
+             to {uncertain:.3} ms{much}",
             clock.address, clock.clock_error_ms
         ));
     }

@@ -102,7 +102,7 @@ pub(super) fn verify(found: &Measurements<'_>, consumed: &mut Consumed) -> Verif
         assignments: consumed.total.rebalances,
         foreign: consumed.total.foreign,
         complete: args.consumer_count() > 0
-            && found.drained.is_some()
+            && found.drain.is_complete
             && found.abort.is_none()
             && found.lost_workers.is_empty(),
         anomalies: std::mem::take(&mut consumed.total.anomalies),

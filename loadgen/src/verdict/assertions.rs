@@ -172,11 +172,18 @@ impl Assertion {
             "throughput" => Some(result.throughput.acknowledged_per_s),
             "consumed" => Some(result.throughput.consumed_per_s),
             "lag.max" => over_groups(|group| group.max_records.map(|lag| lag as f64)),
-            "lag.end" => Some(result.lag.end_records as f64),
+            "lag.end" => result.lag.end_records.map(|records| records as f64),
             // Use the lower end of the confidence interval, so that only significant growth counts.
+            // A lag that the counts show to grow has at least its counted growth.
             "lag.slope" => {
-                let slopes: Option<Vec<f64>> =
-                    groups.iter().map(|group| group.slope_per_s.map(|(_, low, _)| low)).collect();
+                let slopes: Option<Vec<f64>> = groups
+                    .iter()
+                    .map(|group| {
+                        let counted = group.growth_per_s.filter(|_| group.trend == "growing");
+                        let fitted = group.slope_per_s.map(|(_, low, _)| low);
+                        counted.into_iter().chain(fitted).reduce(f64::max)
+                    })
+                    .collect();
                 slopes?.into_iter().reduce(f64::max)
             }
             "lag.time.max" => over_groups(|group| group.max_time_ms),
@@ -215,6 +222,19 @@ impl Assertion {
         is_latency && is_bound && (is_near || latency.is_spoiled(statistic))
     }
 
+    /// Whether the true value may be higher than the measured one, which then cannot satisfy an
+    /// upper limit: an outage did not end, or records were never acknowledged or never processed.
+    fn is_lower_bound(&self, found: f64, result: &RunResult) -> bool {
+        match self.metric.split_once('.').unwrap_or_default().0 {
+            "outage" => result.faults.iter().any(|one| one.outage_is_open),
+            "produce" | "ack" => {
+                result.latency.produce.at_least_from_ms.is_some_and(|ms| found >= ms)
+            }
+            "e2e" => result.lag.drain_s.is_none(),
+            _ => false,
+        }
+    }
+
     pub(crate) fn evaluate(&self, result: &RunResult) -> Objective {
         let found = self.measured_value(result);
         let kept = found.map(|found| match self.comparison {
@@ -224,10 +244,7 @@ impl Assertion {
             Comparison::Above => found > self.wanted,
             Comparison::Equal => (found - self.wanted).abs() < 1e-9,
         });
-        // The duration of an outage that did not end is a lower bound, so it cannot satisfy an
-        // upper limit.
-        let is_open =
-            self.metric == "outage.max" && result.faults.iter().any(|one| one.outage_is_open);
+        let is_open = found.is_some_and(|found| self.is_lower_bound(found, result));
         let is_bound = !matches!(self.comparison, Comparison::AtLeast | Comparison::Above);
         let outcome = match kept {
             Some(true) if is_open && is_bound => "INCONCLUSIVE",

@@ -50,14 +50,26 @@ impl RunResult {
         self.outcome() == Outcome::VerificationFailed
     }
 
-    /// Whether the cluster acknowledged less than the scheduled rate while loadgen kept its
-    /// schedule.
+    /// Whether the cluster acknowledged less than the scheduled rate, or delivered less than it
+    /// acknowledged, while loadgen kept its schedule.
     pub(crate) fn cluster_fell_behind(&self) -> bool {
         self.bottleneck.as_deref() == Some("cluster")
     }
 
+    /// Whether the cluster kept up with the producers, but not with the consumers.
+    pub(crate) fn only_consumers_fell_behind(&self) -> bool {
+        let has = |cause| self.reason(cause).is_some();
+        self.cluster_fell_behind()
+            && has(Cause::ConsumersBehind)
+            && !has(Cause::RateNotReached)
+            && !has(Cause::RecordsFailed)
+    }
+
     /// Whether throttling explains why producers or consumers were not faster.
     pub(crate) fn is_limited_by_quota(&self) -> bool {
+        if self.only_consumers_fell_behind() {
+            return self.is_limited_by(self.throttle.fetch);
+        }
         let producers_were_limited = self.cluster_fell_behind() || !self.open_loop;
         producers_were_limited && self.is_limited_by(self.throttle.produce)
             || !self.cluster_fell_behind() && self.consumers_were_throttled_to_the_end()

@@ -8,6 +8,8 @@ use std::fmt;
 pub(crate) enum Cause {
     RateNotReached,
     NoSteadyState,
+    /// The lag of a group grew during the measurement.
+    ConsumersBehind,
     NotDrained,
     NothingSent,
     RecordsFailed,
@@ -45,6 +47,7 @@ impl fmt::Display for Cause {
         f.write_str(match self {
             Self::RateNotReached => "the rate was not reached",
             Self::NoSteadyState => "no steady state",
+            Self::ConsumersBehind => "consumers fell behind",
             Self::NotDrained => "consumers did not catch up",
             Self::NothingSent => "no record was sent",
             Self::RecordsFailed => "records failed",
@@ -70,11 +73,19 @@ impl From<Reason> for String {
 impl From<String> for Reason {
     fn from(message: String) -> Self {
         use Cause::{
-            NoSteadyState, NotDrained, NothingSent, OwnLimit, RateNotReached, RecordsFailed,
+            ConsumersBehind, NoSteadyState, NotDrained, NothingSent, OwnLimit, RateNotReached,
+            RecordsFailed,
         };
         let decode = |cause: Cause| Some(cause.with(message.strip_prefix(&cause.to_string())?));
-        let named =
-            [RateNotReached, NoSteadyState, NotDrained, NothingSent, RecordsFailed, OwnLimit];
+        let named = [
+            RateNotReached,
+            NoSteadyState,
+            ConsumersBehind,
+            NotDrained,
+            NothingSent,
+            RecordsFailed,
+            OwnLimit,
+        ];
         named.into_iter().find_map(decode).unwrap_or_else(|| Cause::Other.with(message))
     }
 }

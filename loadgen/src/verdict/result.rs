@@ -96,7 +96,7 @@ pub(crate) struct RunResult {
     pub(crate) series: Vec<Sample>,
     pub(crate) heat: Heat,
     pub(crate) objectives: Vec<Objective>,
-    /// The side that fell behind the schedule: generator, cluster, or null for neither.
+    /// The side that fell behind the load: generator, cluster, or null for neither.
     pub(crate) bottleneck: Option<String>,
     /// The limit of loadgen that decided the result, if there was one.
     #[serde(default)]
@@ -320,7 +320,8 @@ pub(crate) struct Throughput {
     pub(crate) sent_records: u64,
     /// Of the offered records, those that were acknowledged, also after the measurement.
     pub(crate) acknowledged_records: u64,
-    /// Of the offered records, those that were consumed, also afterwards, summed over all groups.
+    /// Of the offered records, those that were processed, also afterwards, summed over all groups. A
+    /// record that a group processes again after a failed commit counts again.
     pub(crate) consumed_records: u64,
     /// Records per second that left in a request during the measurement, without retries.
     #[serde(default)]
@@ -330,12 +331,12 @@ pub(crate) struct Throughput {
     /// The part of the scheduled rate that `schedule_met` lacks, in records per second.
     #[serde(default)]
     pub(crate) queue_growth_per_s: f64,
-    /// Records consumed per second during the measurement, summed over all groups.
+    /// Records processed per second during the measurement, summed over all groups.
     pub(crate) consumed_per_s: f64,
     /// The mean size of a record's key and value.
     pub(crate) record_bytes: f64,
-    /// Goodput as a fraction of the scheduled rate. It is 1 if all records were acknowledged at a
-    /// level latency, however many were in flight at the end.
+    /// Goodput as a fraction of the scheduled rate. It is 1 if all records were acknowledged and
+    /// those in flight at the end had waited no longer than records did throughout the measurement.
     pub(crate) schedule_met: f64,
 }
 
@@ -458,7 +459,8 @@ pub(crate) struct Latencies {
     pub(crate) warmup_end_to_end: LatencyFound,
 }
 
-/// Sampled consumer lag: log end offsets minus consumer positions, and minus committed offsets.
+/// Consumer lag: the acknowledged records that a group has not processed. A figure without a sample
+/// is null.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Lag {
     /// The value of `--lag-interval`.
@@ -468,13 +470,14 @@ pub(crate) struct Lag {
     /// The number of samples during the measurement, which `groups` summarizes.
     #[serde(default)]
     pub(crate) samples_measured: u64,
-    /// Requests for end offsets or committed offsets that failed.
+    /// Requests for the log end offsets that failed while the groups drained.
     pub(crate) errors: u64,
     pub(crate) groups: Vec<GroupLag>,
-    /// Seconds from the last record until every group reached the log end, or null on timeout.
+    /// Seconds from the last acknowledgement until every group had processed its last record, or null
+    /// on timeout.
     pub(crate) drain_s: Option<f64>,
     /// The lag at the end of the run, summed over all groups and partitions.
-    pub(crate) end_records: i64,
+    pub(crate) end_records: Option<i64>,
     /// Lag over time for the partitions with the highest lag.
     pub(crate) worst: Vec<PlaceLag>,
 }
@@ -502,13 +505,17 @@ pub(crate) struct GroupLag {
     pub(crate) mean_records: Option<f64>,
     /// The highest lag of a single partition.
     pub(crate) max_partition_records: Option<i64>,
-    /// The highest lag of the committed offsets, summed over partitions.
+    /// The most acknowledged records that the group had not committed.
     pub(crate) max_committed_records: Option<i64>,
-    /// The highest age of the last consumed record in a partition that had lag.
+    /// The highest age of an acknowledged, unprocessed record, from its scheduled send time.
     pub(crate) max_time_ms: Option<f64>,
+    /// The lag at the end of the measurement minus the lag at its start, per second.
+    #[serde(default)]
+    pub(crate) growth_per_s: Option<f64>,
     /// Lag growth in records per second (Theil-Sen estimate), with its 95% confidence interval.
     pub(crate) slope_per_s: Option<(f64, f64, f64)>,
-    /// stable, growing, draining, or unknown with too few samples.
+    /// stable, growing or draining, from the counts at both ends of the measurement, or unknown if
+    /// no record was acknowledged or a worker was lost.
     pub(crate) trend: String,
 }
 
@@ -691,7 +698,7 @@ pub(crate) struct PartitionFound {
     /// The acknowledged records of the whole run, including the warm-up.
     pub(crate) acknowledged_records: u64,
     /// The highest lag of any group.
-    pub(crate) max_lag_records: i64,
+    pub(crate) max_lag_records: Option<i64>,
 }
 
 /// The measurements of one second.
@@ -705,7 +712,7 @@ pub(crate) struct Sample {
     pub(crate) sent_per_s: f64,
     /// Records per second that were acknowledged.
     pub(crate) acked_per_s: f64,
-    /// Records per second that were received, summed over all groups.
+    /// Records per second that were processed, summed over all groups.
     pub(crate) consumed_per_s: f64,
     /// The cumulative number of failed records.
     pub(crate) failed: u64,
@@ -713,7 +720,7 @@ pub(crate) struct Sample {
     pub(crate) produce_p50_ms: Option<f64>,
     /// Their 99th percentile.
     pub(crate) produce_p99_ms: Option<f64>,
-    /// The median end-to-end latency of the records received in the interval.
+    /// The median end-to-end latency of the records processed in the interval.
     pub(crate) e2e_p50_ms: Option<f64>,
     /// Their 99th percentile.
     pub(crate) e2e_p99_ms: Option<f64>,
@@ -725,11 +732,11 @@ pub(crate) struct Sample {
     pub(crate) broker_resident_bytes: Option<u64>,
     /// CPU cores used by loadgen and its agents.
     pub(crate) loadgen_cores: f64,
-    /// The lag of each group by its positions, at the last sample.
+    /// The lag of each group at the last sample, or an empty list before the first.
     pub(crate) lag_records: Vec<i64>,
-    /// The lag of each group by its committed offsets, or null if they were unavailable.
+    /// The acknowledged records that each group has not committed.
     pub(crate) lag_committed_records: Vec<Option<i64>>,
-    /// The highest age of the last consumed record in a partition that had lag.
+    /// The highest age of an acknowledged, unprocessed record, from its scheduled send time.
     pub(crate) lag_time_max_ms: Option<f64>,
 }
 
@@ -805,6 +812,16 @@ impl RunResult {
     }
 
     /// The highest lag of any group, or `None` without a sample.
+    /// The records per second that a group processed on average, if the run had consumers.
+    pub(crate) fn consumed_per_group_s(&self) -> Option<f64> {
+        let groups = self.lag.groups.len();
+        (groups > 0).then(|| self.throughput.consumed_per_s / groups as f64)
+    }
+
+    pub(crate) fn has_growing_lag(&self) -> bool {
+        self.lag.groups.iter().any(|group| group.trend == "growing")
+    }
+
     pub(crate) fn max_lag(&self) -> Option<i64> {
         self.lag.groups.iter().filter_map(|group| group.max_records).max()
     }

@@ -15,10 +15,12 @@ use crate::terminal::{print_line, status};
 use crate::verdict::result::AgentClock;
 use crate::workers::agent_inputs::{Copies, Inputs};
 use crate::workers::consumer::ConsumerOutcome;
+use crate::workers::events::Event;
 use crate::workers::layout::Layout;
 use crate::workers::pool::{Job, WorkerPool};
 use crate::workers::producer::ProducerOutcome;
 use crate::workers::progress::{Interval, Progress, Window};
+use crate::workers::worker_thread::own_usage;
 use client::within;
 use runtime::clock::{self, Nanos};
 use runtime::names;
@@ -30,7 +32,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 /// The number of round trips used to estimate an agent's clock offset.
@@ -111,18 +113,18 @@ enum AgentResponse {
 /// An agent's progress report.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct AgentProgress {
-    sent: u64,
+    /// The time up to which the agent has now reported its events.
+    until: u64,
+    events: Vec<Event>,
     acked: u64,
-    failed: u64,
     consumed: u64,
     ready: u64,
     /// The CPU time since the run was prepared, in user mode and in the kernel.
     cpu_us: [u64; 2],
     refused: Option<String>,
     /// The consumer positions that changed since the last report, as (index into
-    /// `Progress::places`, position, scheduled send time of the last consumed record on the
-    /// coordinating loadgen's clock).
-    places: Vec<(usize, i64, u64)>,
+    /// `Progress::places`, position).
+    places: Vec<(usize, i64)>,
     intervals: Vec<Interval>,
 }
 
@@ -257,24 +259,42 @@ async fn receive_share(inbox: &Inbox<AgentRequest>, wire: &Wire) -> Result<Optio
     }
 }
 
-/// The consumer positions that differ from those in `reported`, with times converted to the
-/// coordinating loadgen's clock.
-fn changed_places(
-    progress: &Progress,
-    reported: &mut [(i64, u64)],
+/// Creates an agent's progress reports.
+struct Reporter<'p> {
+    progress: &'p Progress,
+    intervals: Receiver<Interval>,
     clock_offset: i64,
-) -> Vec<(usize, i64, u64)> {
-    let mut places = Vec::new();
-    for (at, place) in progress.places.iter().enumerate() {
-        let planned = place.last_planned.load(Relaxed);
-        let now = (place.position.load(Relaxed), planned);
-        if std::mem::replace(&mut reported[at], now) != now {
-            // A time of 0 means that no record was consumed yet, so it gets no clock offset.
-            let on_run_clock = planned.checked_add_signed(clock_offset).filter(|_| planned > 0);
-            places.push((at, now.0, on_run_clock.unwrap_or(0)));
-        }
+    cpu_before: [u64; 2],
+    positions: Vec<i64>,
+    /// The time of the last report. A thread that was suspended reports its events late, so a
+    /// report vouches only for the time up to the previous one.
+    reported_at: Nanos,
+}
+
+impl<'p> Reporter<'p> {
+    fn new(progress: &'p Progress, intervals: Receiver<Interval>, clock_offset: i64) -> Self {
+        let (positions, reported_at) = (vec![-1; progress.places.len()], clock::now());
+        Self { progress, intervals, clock_offset, cpu_before: cpu_us(), positions, reported_at }
     }
-    places
+
+    fn report(&mut self) -> AgentResponse {
+        let (progress, cpu_now) = (self.progress, cpu_us());
+        let positions = progress.places.iter().map(|place| place.position.load(Relaxed));
+        let is_new =
+            |(at, now): &(usize, i64)| std::mem::replace(&mut self.positions[*at], *now) != *now;
+        let until = std::mem::replace(&mut self.reported_at, clock::now());
+        AgentResponse::Progress(Box::new(AgentProgress {
+            places: positions.enumerate().filter(is_new).collect(),
+            until: until.0.wrapping_add_signed(self.clock_offset),
+            events: progress.take_events().map(|event| event.shifted(self.clock_offset)).collect(),
+            acked: progress.acked.load(Relaxed),
+            consumed: progress.consumed.load(Relaxed),
+            ready: progress.members_ready.load(Relaxed),
+            cpu_us: [0, 1].map(|at| cpu_now[at].saturating_sub(self.cpu_before[at])),
+            refused: progress.refused().cloned(),
+            intervals: self.intervals.try_iter().collect(),
+        }))
+    }
 }
 
 async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), String> {
@@ -293,11 +313,11 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
     let offset = job.clock_offset;
     let mut workers = WorkerPool::start(job).map_err(|failure| failure.message)?;
     wire.send(&AgentResponse::Prepared).await?;
-    let mut reported: Vec<(i64, u64)> = vec![(-1, 0); progress.places.len()];
+    let mut reporter = Reporter::new(&progress, received, offset);
     let (mut producing, mut consuming) = (false, true);
     let here = |run_ns: u64| Nanos(run_ns.wrapping_add_signed(-offset));
     let window_here = |window: Window| Window::new(here(window.start().0), here(window.end().0));
-    let (mut report_at, cpu_before) = (clock::now(), cpu_us());
+    let mut report_at = clock::now();
     loop {
         let gone = match inbox.next_by(clock::now() + POLL_INTERVAL).await {
             Err(why) => Some(why),
@@ -338,20 +358,7 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
         }
         if clock::now() >= report_at && consuming {
             report_at = clock::now() + PROGRESS_INTERVAL;
-            let places = changed_places(&progress, &mut reported, offset);
-            let cpu_now = cpu_us();
-            wire.send(&AgentResponse::Progress(Box::new(AgentProgress {
-                sent: progress.sent.load(Relaxed),
-                acked: progress.acked.load(Relaxed),
-                failed: progress.failed.load(Relaxed),
-                consumed: progress.consumed.load(Relaxed),
-                ready: progress.members_ready.load(Relaxed),
-                cpu_us: [0, 1].map(|at| cpu_now[at].saturating_sub(cpu_before[at])),
-                refused: progress.refused().cloned(),
-                places,
-                intervals: received.try_iter().collect(),
-            })))
-            .await?;
+            wire.send(&reporter.report()).await?;
         }
         if producing && !workers.is_producing() {
             producing = false;
@@ -364,6 +371,7 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
         if consuming && progress.consumers_stopping() {
             consuming = false;
             let outcomes = workers.consumed(clock::now() + WORKERS_TIMEOUT).await;
+            wire.send(&reporter.report()).await?;
             match workers.lost().pop() {
                 None => wire.send(&AgentResponse::Consumed(outcomes)).await?,
                 Some(why) => wire.send(&AgentResponse::Failed(why)).await?,
@@ -372,10 +380,10 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
     }
 }
 
-type Prepared = (Job, Arc<Payloads>, std::sync::mpsc::Receiver<Interval>, Copies);
+type Prepared = (Job, Arc<Payloads>, Receiver<Interval>, Copies);
 
 fn cpu_us() -> [u64; 2] {
-    let used = runtime::process::usage(std::process::id()).unwrap_or_default();
+    let used = own_usage();
     [used.user_s, used.system_s].map(|seconds| (seconds * 1e6) as u64)
 }
 
@@ -412,7 +420,8 @@ fn prepare(share: Share) -> Result<Prepared, String> {
 /// The coordinator's view of an agent's state.
 #[derive(Default)]
 struct AgentState {
-    counts: [u64; 7],
+    counts: [u64; 5],
+    reported_until: Nanos,
     producing: bool,
     produced: Option<Vec<ProducerOutcome>>,
     consumed: Option<Vec<ConsumerOutcome>>,
@@ -590,6 +599,12 @@ impl Coordinator {
         Ok(())
     }
 
+    /// The time up to which all agents that were not lost have reported their events.
+    pub(crate) fn reported_until(&self) -> Option<Nanos> {
+        let live = self.links.iter().filter(|link| link.lost_reason().is_none());
+        live.map(|link| link.known.borrow().reported_until).min()
+    }
+
     pub(crate) fn is_producing(&self) -> bool {
         self.links.iter().any(|link| link.lost_reason().is_none() && link.known.borrow().producing)
     }
@@ -718,20 +733,12 @@ async fn receive_responses(
             Ok(AgentResponse::Consumed(outcomes)) => known.borrow_mut().consumed = Some(outcomes),
             Ok(AgentResponse::Progress(report)) => {
                 let [user, system] = report.cpu_us;
-                let now = [
-                    report.sent,
-                    report.acked,
-                    report.failed,
-                    report.consumed,
-                    report.ready,
-                    user,
-                    system,
-                ];
+                let now = [report.acked, report.consumed, report.ready, user, system];
+                report.events.into_iter().for_each(|event| progress.report(event.at(), event.1));
+                known.borrow_mut().reported_until = Nanos(report.until);
                 let before = std::mem::replace(&mut known.borrow_mut().counts, now);
                 let counters = [
-                    &progress.sent,
                     &progress.acked,
-                    &progress.failed,
                     &progress.consumed,
                     &progress.members_ready,
                     &progress.agents_cpu_us[0],
@@ -743,10 +750,9 @@ async fn receive_responses(
                 if let Some(why) = report.refused {
                     progress.refuse(|| why);
                 }
-                for (at, position, planned) in report.places {
+                for (at, position) in report.places {
                     if let Some(place) = progress.places.get(at) {
                         place.position.fetch_max(position, Relaxed);
-                        place.last_planned.fetch_max(planned, Relaxed);
                     }
                 }
                 for interval in report.intervals {

@@ -3,6 +3,7 @@
 use crate::histogram::Latency;
 use crate::options::args::{Args, GroupProtocol, OffsetReset};
 use crate::verdict::result::{Anomaly, RackTraffic};
+use crate::workers::application::Application;
 use crate::workers::layout::Layout;
 use crate::workers::leaders::KnownLeaders;
 use crate::workers::member::Member;
@@ -12,6 +13,7 @@ use crate::workers::throttle::Throttled;
 use crate::workers::verifier::Seen;
 use client::{Connection, end_offsets};
 use runtime::clock::{self, Nanos};
+use runtime::notify::Notify;
 use runtime::{race, timer};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -28,6 +30,7 @@ const RETRY: Duration = Duration::from_millis(100);
 /// A consumer's measurements and verification results.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct ConsumerOutcome {
+    pub(crate) group: usize,
     /// The latency from the scheduled send time to receipt, for records of the measurement.
     pub(crate) e2e: Latency,
     /// The end-to-end latencies since the last per-second report to the main thread. That report
@@ -37,11 +40,10 @@ pub(crate) struct ConsumerOutcome {
     /// The end-to-end latencies of warm-up records since the last per-second report to the main
     /// thread. That report adds them to `warmup_e2e`.
     pub(super) warmup_interval: Latency,
-    /// The number of received records that were scheduled during the measurement.
+    /// The number of processed records that were scheduled during the measurement.
     pub(crate) consumed: u64,
-    /// The number of records received during the measurement, whenever they were scheduled.
+    /// The number of records processed during the measurement, whenever they were scheduled.
     pub(crate) consumed_in_window: u64,
-    pub(crate) bytes_in_window: u64,
     /// The number of records received before their scheduled time, because two machines' clocks
     /// differ.
     pub(crate) before_plan: u64,
@@ -134,6 +136,9 @@ pub(crate) struct Consumer {
     /// For each partition, the offset at which the run's records start.
     pub(crate) starts: Arc<Vec<i64>>,
     pub(crate) intervals: Sender<Interval>,
+    pub(crate) application: RefCell<Application>,
+    /// Notified when records start to wait for the application.
+    pub(crate) has_work: Notify,
 }
 
 /// The group ID of one of a run's consumer groups.
@@ -194,13 +199,18 @@ impl Consumer {
     /// Joins the group, consumes and commits until the consumers are stopped.
     pub(crate) async fn run(self) -> Result<ConsumerOutcome, String> {
         let me = Rc::new(self);
-        let outcome = Rc::new(RefCell::new(ConsumerOutcome::default()));
+        let outcome =
+            Rc::new(RefCell::new(ConsumerOutcome { group: me.group, ..Default::default() }));
         let (ticking, ticked) = (Rc::clone(&me), Rc::clone(&outcome));
         runtime::spawn(async move {
-            loop {
-                let second = ticking.progress.until_second_ends().await;
-                ticking.send_interval(&ticked, second);
-            }
+            let report = async {
+                loop {
+                    let second = ticking.progress.until_second_ends().await;
+                    ticking.process_until(ticking.progress.end_of(second), &ticked);
+                    ticking.send_interval(&ticked, second);
+                }
+            };
+            race(report, ticking.keep_processing(&ticked)).await
         });
         race(me.stay_in_group(&outcome), me.progress.until_consumer_stop_timeout()).await;
         // Count the gap since the last received record as a pause too.
@@ -256,6 +266,7 @@ impl Consumer {
     /// Closes the current assignment's sequence tracking, because the next assignment may
     /// legitimately redeliver some of its records.
     fn end_assignment(&self, outcome: &RefCell<ConsumerOutcome>) {
+        self.drop_unprocessed(outcome);
         let mut outcome = outcome.borrow_mut();
         let seen = std::mem::take(&mut outcome.seen);
         let of_group =
@@ -287,19 +298,17 @@ impl Consumer {
         self: &Rc<Self>,
         member: &mut Member,
         leaders: &Rc<KnownLeaders>,
-        assigned: Vec<usize>,
+        mut assigned: Vec<usize>,
         outcome: &Rc<RefCell<ConsumerOutcome>>,
         over: impl Fn() -> bool,
     ) -> Result<(), String> {
+        assigned.sort_unstable();
         let committed = member.committed(&assigned).await?;
         for (&slot, committed) in assigned.iter().zip(committed) {
             let offset =
                 if committed >= 0 { committed } else { self.initial_offset(leaders, slot).await? };
-            self.place(slot).position.store(offset, Relaxed);
+            self.seek(slot, offset, &mut outcome.borrow_mut());
         }
-        let positions = || -> Vec<(usize, i64)> {
-            assigned.iter().map(|slot| (*slot, self.place(*slot).position.load(Relaxed))).collect()
-        };
         let mut is_ready = member.is_settled().await;
         self.progress.members_ready.fetch_add(u64::from(is_ready), Relaxed);
         let beat_every = member.heartbeat_interval();
@@ -331,9 +340,7 @@ impl Consumer {
                 }
                 if now >= commit_at || has_polled {
                     commit_at = now + commit_every;
-                    if let Err(why) = member.commit(&positions()).await {
-                        outcome.borrow_mut().count(why);
-                    }
+                    self.commit(member, &assigned, outcome).await;
                 }
             }
             let has_timed_out = fetchers.has_timed_out(timeout);
@@ -346,11 +353,23 @@ impl Consumer {
         }
         self.progress.members_ready.fetch_sub(u64::from(is_ready), Relaxed);
         self.end_assignment(outcome);
-        if let Err(why) = member.commit(&positions()).await {
-            // The records consumed since the last commit will be redelivered.
+        self.commit(member, &assigned, outcome).await;
+        Ok(())
+    }
+
+    /// Commits the positions after the processed records. If the last commit of an assignment
+    /// fails, the records since the previous one are redelivered.
+    async fn commit(
+        &self,
+        member: &mut Member,
+        assigned: &[usize],
+        outcome: &RefCell<ConsumerOutcome>,
+    ) {
+        let position = |slot: &usize| (*slot, self.place(*slot).position.load(Relaxed));
+        let positions: Vec<_> = assigned.iter().map(position).collect();
+        if let Err(why) = self.committing(assigned, member.commit(&positions)).await {
             outcome.borrow_mut().count(why);
         }
-        Ok(())
     }
 }
 

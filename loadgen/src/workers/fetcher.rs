@@ -38,8 +38,6 @@ const POLLS_MAX: u64 = 100;
 pub(super) struct Fetchers {
     is_stopped: Cell<bool>,
     running: Cell<usize>,
-    /// Until when the simulated application processes the records that it has.
-    busy_until: Cell<u64>,
     /// A request failed in a way that suggests a new leader.
     is_stale: Cell<bool>,
     /// An assigned partition has a new leader.
@@ -167,7 +165,7 @@ impl Consumer {
     ) -> Rc<Fetchers> {
         let mut by_leader: BTreeMap<String, Vec<(usize, i64)>> = BTreeMap::new();
         for &slot in assigned {
-            let position = (slot, self.place(slot).position.load(Relaxed));
+            let position = (slot, self.place(slot).fetched.load(Relaxed));
             by_leader.entry(leaders.by_slot()[slot].clone()).or_default().push(position);
         }
         let waiting_since = vec![Cell::new(None); by_leader.len()];
@@ -216,7 +214,7 @@ impl Consumer {
     ) {
         loop {
             let now = clock::now();
-            let ready_at = fetcher.throttled_until.max(Nanos(all.busy_until.get()));
+            let ready_at = fetcher.throttled_until.max(self.application.borrow().busy_until);
             if ready_at > now {
                 timer::sleep_until(ready_at).await;
             }
@@ -229,12 +227,34 @@ impl Consumer {
             all.waiting_since[number].set(Some(now));
             let fetched = self.fetch_once(&mut fetcher, now, outcome, all).await;
             all.waiting_since[number].set(None);
-            if let Err(why) = fetched {
-                (fetcher.connection, fetcher.prefetched) = (None, None);
-                outcome.borrow_mut().count(why);
-                all.request_refresh();
-                timer::sleep(BACKOFF).await;
+            match fetched {
+                Ok(records @ 1..) if self.args.commit_every_poll => {
+                    self.count_polls(records, outcome, all).await;
+                }
+                Ok(_) => {}
+                Err(why) => {
+                    (fetcher.connection, fetcher.prefetched) = (None, None);
+                    outcome.borrow_mut().count(why);
+                    all.request_refresh();
+                    timer::sleep(BACKOFF).await;
+                }
             }
+        }
+    }
+
+    /// Requests an offset commit for each poll of these records, once the application has
+    /// processed that poll.
+    async fn count_polls(&self, records: u64, outcome: &RefCell<ConsumerOutcome>, all: &Fetchers) {
+        let (busy_until, most) = (self.application.borrow().busy_until, self.args.max_poll_records);
+        for later_polls in (0..records.div_ceil(most)).rev() {
+            let later_ns = later_polls * most * self.args.record_delay_ns();
+            let processed_at = Nanos(busy_until.0.saturating_sub(later_ns));
+            if processed_at > clock::now() {
+                timer::sleep_until(processed_at).await;
+                self.process_until(processed_at, outcome);
+            }
+            all.polls.set((all.polls.get() + 1).min(POLLS_MAX));
+            all.polled.notify();
         }
     }
 
@@ -309,26 +329,22 @@ impl Consumer {
         }
     }
 
+    /// Returns the number of offsets by which the response advanced the positions.
     async fn fetch_once(
         &self,
         fetcher: &mut Fetcher,
         now: Nanos,
         outcome: &RefCell<ConsumerOutcome>,
         all: &Fetchers,
-    ) -> Result<(), String> {
+    ) -> Result<u64, String> {
         let (version, frame) = self.next_response(fetcher, now).await?;
         let Fetcher { leader, partitions, connection, throttled_until, scratch, .. } = fetcher;
         let connection = connection.as_mut().expect("it has received the response");
         let Received { throttle_time_ms, errors, redirects, records } = {
             let outcome = &mut outcome.borrow_mut();
             self.count_racks(leader, frame.len(), outcome);
-            self.on_response(&frame, version, partitions, scratch, outcome, &all.busy_until)?
+            self.on_response(&frame, version, partitions, scratch, outcome)?
         };
-        if self.args.commit_every_poll && records > 0 {
-            let polls = all.polls.get() + records.div_ceil(self.args.max_poll_records);
-            all.polls.set(polls.min(POLLS_MAX));
-            all.polled.notify();
-        }
         for (at, id) in redirects {
             let unknown = || format!("fetch: the preferred read replica {id} is unknown");
             let address = self.layout.racks.address_of(id).ok_or_else(unknown)?;
@@ -353,7 +369,7 @@ impl Consumer {
             partitions.backoff_until[at] = clock::now() + BACKOFF;
             all.request_refresh();
         }
-        Ok(())
+        Ok(records)
     }
 
     /// Resets a fetch position after OFFSET_OUT_OF_RANGE. Returns false if the position lies within
@@ -374,7 +390,7 @@ impl Consumer {
         };
         outcome.borrow_mut().on_reset((self.group, *slot), offset - *position);
         *position = offset;
-        self.place(*slot).position.store(offset, Relaxed);
+        self.seek(*slot, offset, &mut outcome.borrow_mut());
         Ok(true)
     }
 
@@ -390,10 +406,8 @@ impl Consumer {
         position: &mut (usize, i64),
         outcome: &mut ConsumerOutcome,
     ) -> Result<(), String> {
-        let (mut partitions, busy_until) = (Partitions::new(vec![*position]), Cell::new(0));
-        let scratch = &mut Vec::new();
-        let taken =
-            self.on_response(frame, version, &mut partitions, scratch, outcome, &busy_until);
+        let mut partitions = Partitions::new(vec![*position]);
+        let taken = self.on_response(frame, version, &mut partitions, &mut Vec::new(), outcome);
         *position = partitions.positions[0];
         taken?.errors.first().map_or(Ok(()), |(_, error)| Err(format!("fetch {}", error.name())))
     }
@@ -405,7 +419,6 @@ impl Consumer {
         partitions: &mut Partitions,
         scratch: &mut Vec<u8>,
         outcome: &mut ConsumerOutcome,
-        busy_until: &Cell<u64>,
     ) -> Result<Received, String> {
         outcome.fetches += 1;
         let malformed = |error| format!("malformed fetch response: {error}");
@@ -413,7 +426,6 @@ impl Consumer {
         let throttle_time_ms = fetch::throttle_time_ms(body).map_err(malformed)?;
         let (mut taker, mut errors) = (self.record_processor(scratch), Vec::new());
         let (mut redirects, mut records) = (Vec::new(), 0);
-        taker.busy_until = busy_until.get();
         let top = fetch::read_response(body, version, |part| {
             let Some(at) = self.index_of(&part, partitions) else { return };
             redirects.extend(part.preferred_replica.map(|id| (at, id)));
@@ -431,10 +443,12 @@ impl Consumer {
                 taker.take_batch(batch, position, outcome);
                 partitions.first = at + 1;
             }
-            records += position.1.abs_diff(from);
-            self.place(slot).position.store(position.1, Relaxed);
+            if position.1 != from {
+                records += position.1.abs_diff(from);
+                self.place(slot).fetched.store(position.1, Relaxed);
+                taker.end_partition(*position, outcome);
+            }
         });
-        busy_until.set(taker.busy_until);
         match top.map_err(malformed)? {
             ErrorCode::None => Ok(Received { throttle_time_ms, errors, redirects, records }),
             error => Err(format!("fetch {}", error.name())),

@@ -2,6 +2,7 @@
 
 use crate::workers::racks::Racks;
 use client::TopicView;
+use std::collections::BTreeMap;
 
 /// Maps between topic partitions and slots. A slot is a partition's index among all partitions of
 /// the run's topics.
@@ -14,6 +15,8 @@ pub(crate) struct Layout {
     /// by the total number of partitions.
     first: Vec<usize>,
     topic_of: Vec<usize>,
+    /// The index of each name in `topics`.
+    numbers: BTreeMap<String, usize>,
     pub(crate) racks: Racks,
 }
 
@@ -24,6 +27,7 @@ impl Layout {
             layout.topic_of.resize(layout.topic_of.len() + view.leaders.len(), number);
             layout.leaders.extend(view.leaders);
             layout.first.push(layout.leaders.len());
+            layout.numbers.insert(view.name.clone(), number);
             layout.topics.push(view.name);
         }
         layout
@@ -50,8 +54,7 @@ impl Layout {
     }
 
     pub(crate) fn slot_of(&self, topic: &str, partition: i32) -> Option<usize> {
-        let number = self.topics.iter().position(|name| name == topic)?;
-        let (first, partitions) = self.span_of(number);
+        let (first, partitions) = self.span_of(*self.numbers.get(topic)?);
         let within = usize::try_from(partition).ok().filter(|at| *at < partitions)?;
         Some(first + within)
     }

@@ -11,7 +11,11 @@ use crate::workers::progress::{Interval, Progress};
 use crate::workers::thread_load::{self, ThreadLoad};
 use crate::workers::worker_thread::{WorkerThread, is_simulated};
 use runtime::clock::{self, Nanos};
+use runtime::notify::Notify;
 use runtime::{thread, timer};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
@@ -53,6 +57,8 @@ impl Job {
             starts: Arc::clone(&self.starts),
             progress: Arc::clone(&self.progress),
             intervals: self.intervals.clone(),
+            application: RefCell::default(),
+            has_work: Notify::default(),
         }
     }
 }
@@ -129,11 +135,7 @@ impl WorkerPool {
                     intervals: job.intervals.clone(),
                 };
                 let producers: Vec<_> = workers.into_iter().map(make).collect();
-                let work = async {
-                    // Nothing is sent before the schedule starts, even with `--rate max`.
-                    timer::sleep_until(start).await;
-                    all(producers.into_iter().map(Producer::run)).await
-                };
+                let work = all(producers.into_iter().map(Producer::run));
                 let ended = thread_load::measured(&job.progress, work).await;
                 with_load(ended, |outcome: &mut ProducerOutcome| &mut outcome.thread)
             });
@@ -201,23 +203,21 @@ async fn gather<T: Send + 'static>(
     all
 }
 
-/// Runs futures concurrently on this thread. Returns their outputs in order, or the first error.
-async fn all<T: 'static, F: Future<Output = Result<T, String>>>(
-    futures: impl Iterator<Item = F>,
+/// Runs each future as a task of this thread, so that a wake-up polls only its own. Returns their
+/// outputs in order, or the first error.
+async fn all<T: 'static, F: Future<Output = Result<T, String>> + 'static>(
+    futures: impl ExactSizeIterator<Item = F>,
 ) -> Result<Vec<T>, String> {
-    let mut running: Vec<_> = futures.map(|future| (Box::pin(future), None)).collect();
-    std::future::poll_fn(|cx| {
-        let mut pending = false;
-        for (future, output) in &mut running {
-            if output.is_none() {
-                match future.as_mut().poll(cx) {
-                    std::task::Poll::Ready(result) => *output = Some(result),
-                    std::task::Poll::Pending => pending = true,
-                }
-            }
-        }
-        if pending { std::task::Poll::Pending } else { std::task::Poll::Ready(()) }
-    })
-    .await;
-    running.into_iter().map(|(_, output)| output.expect("every future has completed")).collect()
+    let (count, ended) =
+        (futures.len(), Rc::new((RefCell::new(BTreeMap::new()), Notify::default())));
+    for (number, future) in futures.enumerate() {
+        let ended = Rc::clone(&ended);
+        runtime::spawn(async move {
+            let output = future.await;
+            ended.0.borrow_mut().insert(number, output);
+            ended.1.notify();
+        });
+    }
+    ended.1.until(|| (ended.0.borrow().len() == count).then_some(())).await;
+    ended.0.take().into_values().collect()
 }

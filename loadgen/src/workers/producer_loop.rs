@@ -41,6 +41,11 @@ impl Producer {
             }
         });
         let mut accumulator = Accumulator::begin(&sender);
+        // Nothing is sent before the schedule starts, even with `--rate max`. If it has started, the
+        // cluster's responses have delayed the first records.
+        let start = sender.producer.progress.starts_at();
+        accumulator.held_back = clock::now() > start;
+        timer::sleep_until(start).await;
         produce(&sender, &mut accumulator).await;
         sender.flush();
         accumulator.count_unsent(&sender);

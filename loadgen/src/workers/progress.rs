@@ -3,6 +3,8 @@
 use crate::histogram::Latency;
 use crate::load::Warmup;
 use crate::options::args::Args;
+use crate::workers::events::{Event, Step};
+use crossbeam::queue::SegQueue;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
 use std::collections::BTreeMap;
@@ -46,6 +48,11 @@ impl Window {
         at.0 < self.end_ns
     }
 
+    /// The seconds from the start of the window to `at`, which are negative before it.
+    pub(crate) fn second_of(self, at: Nanos) -> f64 {
+        at.0.wrapping_sub(self.start_ns) as i64 as f64 / 1e9
+    }
+
     pub(crate) fn seconds(self) -> f64 {
         (self.end_ns - self.start_ns) as f64 / 1e9
     }
@@ -83,16 +90,18 @@ impl Interval {
 /// A group's position in a partition.
 #[derive(Default)]
 pub(crate) struct PartitionPlace {
+    /// The offset after the last processed record.
     pub(crate) position: AtomicI64,
-    pub(crate) last_planned: AtomicU64,
+    /// The offset of the next fetch.
+    pub(crate) fetched: AtomicI64,
 }
 
 /// Counters shared by all threads, used to display progress and to stop the run.
 #[derive(Default)]
 pub(crate) struct Progress {
-    pub(crate) sent: AtomicU64,
+    /// The events that the run's accounting has not yet taken.
+    events: SegQueue<Event>,
     pub(crate) acked: AtomicU64,
-    pub(crate) failed: AtomicU64,
     pub(crate) consumed: AtomicU64,
     /// The CPU time of all agents, in user mode and in the kernel.
     pub(crate) agents_cpu_us: [AtomicU64; 2],
@@ -123,7 +132,7 @@ impl Progress {
     pub(crate) fn new(args: &Args, starts: Vec<i64>) -> Self {
         let place = |at: usize| PartitionPlace {
             position: AtomicI64::new(starts[at % starts.len()]),
-            last_planned: AtomicU64::new(0),
+            fetched: AtomicI64::new(starts[at % starts.len()]),
         };
         Self {
             places: (0..starts.len() * args.groups as usize).map(place).collect(),
@@ -134,6 +143,14 @@ impl Progress {
             is_settling: AtomicBool::new(args.warmup == Warmup::Auto),
             ..Self::default()
         }
+    }
+
+    pub(crate) fn report(&self, at: Nanos, step: Step) {
+        self.events.push(Event(at.0, step));
+    }
+
+    pub(crate) fn take_events(&self) -> impl Iterator<Item = Event> {
+        (0..self.events.len()).map_while(|_| self.events.pop())
     }
 
     /// Sets the time of the first record and the measurement window. An automatic warm-up may still

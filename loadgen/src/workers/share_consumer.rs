@@ -181,6 +181,12 @@ impl Consumer {
                 timer::sleep(POLL_INTERVAL).await;
                 continue;
             }
+            let mut acknowledged: Vec<usize> = session.acquired.iter().map(|one| one.0).collect();
+            acknowledged.sort_unstable();
+            if is_last {
+                // The last request accepts all acquired records.
+                self.process_until(clock::Nanos(u64::MAX), outcome);
+            }
             let request = self.share_fetch(member, topics, &mut session, slots, is_last);
             let fetched = async {
                 if connection.as_ref().is_none_or(Connection::is_due_for_renewal) {
@@ -189,16 +195,19 @@ impl Consumer {
                 let connection = connection.as_mut().expect("the connection was opened above");
                 connection.request::<_, ShareFetchResponse>(&request).await
             };
-            let result = fetched.await.map_err(String::from).and_then(|response| {
-                self.on_share_response(
-                    response,
-                    topics,
-                    &mut session,
-                    &mut scratch,
-                    working,
-                    outcome,
-                )
-            });
+            let result =
+                self.committing(&acknowledged, fetched).await.map_err(String::from).and_then(
+                    |response| {
+                        self.on_share_response(
+                            response,
+                            topics,
+                            &mut session,
+                            &mut scratch,
+                            working,
+                            outcome,
+                        )
+                    },
+                );
             if is_last {
                 return;
             }
@@ -207,6 +216,7 @@ impl Consumer {
                     while busy_until > clock::now() && !working.stop.get() {
                         timer::sleep_until(busy_until.min(clock::now() + RETRY)).await;
                     }
+                    self.process_until(clock::now(), outcome);
                 }
                 Err(why) => {
                     // The share session ends with its connection, and its unacknowledged records
@@ -312,9 +322,7 @@ impl Consumer {
                     }
                 }
                 let Some(slot) = self.layout.slot_of(name, part.partition_index) else { continue };
-                let Some(last) = part.acquired_records.last() else { continue };
-                self.place(slot).position.fetch_max(last.last_offset + 1, Relaxed);
-                has_records = true;
+                has_records |= !part.acquired_records.is_empty();
                 taker.take_acquired(slot, &part.records, &part.acquired_records, outcome);
                 session.acquired.extend(part.acquired_records.into_iter().map(|one| (slot, one)));
             }
@@ -322,7 +330,8 @@ impl Consumer {
         if working.is_stale.get() && !has_records {
             next_at = next_at.max(now + RETRY);
         }
-        Ok(next_at.max(taker.is_busy_until()))
+        drop(taker);
+        Ok(next_at.max(self.application.borrow().busy_until))
     }
 }
 

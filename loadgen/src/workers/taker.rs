@@ -1,13 +1,16 @@
-//! Verifies and times the records that a consumer receives.
+//! Verifies the records that a consumer receives, and gives them to its application.
 
 use crate::load::envelope::{Envelope, Enveloped};
 use crate::options::args::Verify;
 use crate::verdict::result::Anomaly;
+use crate::workers::application::{Application, Fetched};
 use crate::workers::consumer::{Consumer, ConsumerOutcome};
+use crate::workers::events::Stream;
 use crate::workers::progress::Window;
 use crate::workers::verifier::{Seen, Verdict};
 use model::RecordBatch;
 use runtime::clock::{self, Nanos};
+use std::cell::RefMut;
 use std::sync::atomic::Ordering::Relaxed;
 use wire::messages::AcquiredRecords;
 
@@ -17,20 +20,16 @@ fn deliveries_of(acquired: &[AcquiredRecords], offset: i64) -> Option<i16> {
     acquired.get(at).filter(|one| one.first_offset <= offset).map(|one| one.delivery_count)
 }
 
-/// The time since a record's scheduled send time, or 0 if clock skew makes it negative.
-fn latency(at: Nanos, planned: Nanos) -> u64 {
-    at.0.saturating_sub(planned.0)
-}
-
 impl Consumer {
     /// Creates the processor for a response that has just arrived.
     pub(super) fn record_processor<'c>(&'c self, scratch: &'c mut Vec<u8>) -> RecordProcessor<'c> {
         RecordProcessor {
             consumer: self,
-            delay_ns: self.args.record_delay_ns(),
-            timed: !self.args.without_timing,
+            // The final reread has no schedule, and its records need no processing.
+            delay_ns: if self.progress.has_begun() { self.args.record_delay_ns() } else { 0 },
+            is_in_order: self.processes_in_order(),
             window: self.progress.window(),
-            busy_until: 0,
+            application: self.application.borrow_mut(),
             now: clock::now(),
             aborted: Vec::new(),
             acquired: None,
@@ -39,13 +38,13 @@ impl Consumer {
     }
 }
 
-/// Verifies and times the batches of one fetch response.
+/// Verifies the batches of one fetch response.
 pub(super) struct RecordProcessor<'c> {
     consumer: &'c Consumer,
     delay_ns: u64,
-    timed: bool,
+    is_in_order: bool,
     window: Window,
-    pub(super) busy_until: u64,
+    application: RefMut<'c, Application>,
     now: Nanos,
     /// The aborted transactions of the current partition, as (producer ID, first offset). Only a
     /// read_committed consumer receives them.
@@ -56,9 +55,16 @@ pub(super) struct RecordProcessor<'c> {
 }
 
 impl RecordProcessor<'_> {
-    /// The time at which the simulated application finishes processing the records.
-    pub(super) fn is_busy_until(&self) -> Nanos {
-        Nanos(self.busy_until)
+    /// Ends the records of one partition in a response, after which the group is at `position`.
+    pub(super) fn end_partition(
+        &mut self,
+        (slot, position): (usize, i64),
+        outcome: &mut ConsumerOutcome,
+    ) {
+        let (consumer, application) = (self.consumer, &mut *self.application);
+        let rest = consumer.offsets_before(slot, position);
+        consumer.hand_over(application, rest, (self.now, 0), self.window, outcome);
+        consumer.report(application);
     }
 
     /// Processes the records that a share consumer has acquired.
@@ -74,16 +80,9 @@ impl RecordProcessor<'_> {
             records = rest;
             self.take_batch(batch, &mut (slot, 0), outcome);
         }
-    }
-
-    /// The time at which the simulated application has processed the next record, on this machine's
-    /// clock.
-    fn handled_at(&mut self) -> Nanos {
-        if self.delay_ns > 0 {
-            self.busy_until = self.busy_until.max(self.now.0) + self.delay_ns;
-            return Nanos(self.busy_until);
+        if let Some(last) = acquired.last() {
+            self.end_partition((slot, last.last_offset + 1), outcome);
         }
-        self.now
     }
 
     fn anomaly(&self, kind: &str, slot: usize, offset: i64, of: Option<&Envelope>) -> Anomaly {
@@ -149,30 +148,27 @@ impl RecordProcessor<'_> {
         }
     }
 
-    /// Counts and times a record, and returns its scheduled send time.
-    fn count(
+    /// Gives a new record of the run to the application.
+    fn hand_over(
         &mut self,
+        place: (usize, i64),
         envelope: &Envelope,
-        value_bytes: usize,
         outcome: &mut ConsumerOutcome,
-    ) -> Nanos {
+    ) {
+        let consumer = self.consumer;
+        let (stream, number) =
+            Stream::of(&consumer.args, place, (envelope.producer, envelope.sequence));
         // Convert the send time from the coordinating loadgen's clock to this machine's clock.
-        let planned = envelope.planned.0.wrapping_add_signed(-self.consumer.clock_offset);
-        let (planned, handled) = (Nanos(planned), self.handled_at());
-        outcome.before_plan += u64::from(handled < planned);
-        if self.window.contains(planned) {
-            if self.timed {
-                outcome.e2e_interval.record(latency(handled, planned), 1);
-            }
-            outcome.consumed += 1;
-        } else if self.timed {
-            outcome.warmup_interval.record(latency(handled, planned), 1);
-        }
-        if self.window.contains(handled) {
-            outcome.consumed_in_window += 1;
-            outcome.bytes_in_window += value_bytes as u64;
-        }
-        planned
+        let planned = Some(Nanos(envelope.planned.0.wrapping_add_signed(-consumer.clock_offset)));
+        let span = (if self.is_in_order { 0 } else { number }, number + 1);
+        let fetched = Fetched { stream, span, position: place.1 + 1, planned };
+        consumer.hand_over(
+            &mut self.application,
+            fetched,
+            (self.now, self.delay_ns),
+            self.window,
+            outcome,
+        );
     }
 
     /// Whether a batch is a control batch or belongs to an aborted transaction. A control batch
@@ -221,7 +217,7 @@ impl RecordProcessor<'_> {
         };
         let full = consumer.args.verify == Verify::Full;
         let mut count = 0;
-        let mut last_planned = None;
+        let mut handed_over = 0;
         // The records of a batch normally have one producer, so its state is looked up only once.
         let mut current: Option<(u32, Seen)> = None;
         for record in records {
@@ -260,18 +256,18 @@ impl RecordProcessor<'_> {
             }
             let seen = &mut current.as_mut().expect("set above").1;
             if self.is_new(seen, (slot, offset), &envelope, deliveries, outcome) {
-                last_planned = Some(self.count(&envelope, value_bytes, outcome));
+                self.hand_over((slot, offset), &envelope, outcome);
+                handed_over += 1;
             }
         }
         if let Some((producer, seen)) = current {
             outcome.seen.insert((slot, producer), seen);
         }
         *self.scratch = scratch;
-        if let Some(planned) = last_planned {
+        if handed_over > 0 {
             outcome.receive(self.now, self.window);
-            consumer.place(slot).last_planned.store(planned.0, Relaxed);
         }
-        consumer.progress.consumed.fetch_add(count, Relaxed);
+        consumer.progress.consumed.fetch_add(count - handed_over, Relaxed);
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::exit::Failure;
 use crate::options::io;
 use runtime::io_backend::IoChoice;
+use runtime::process::Usage;
 use runtime::threads::Threads;
 use runtime::{Runtime, process, thread};
 use std::cell::OnceCell;
@@ -11,6 +12,15 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 /// Whether the calling thread runs in the simulator, where the host's CPUs and CPU time mean nothing.
 pub(super) fn is_simulated() -> bool {
     cfg!(test) && runtime::world::record_log_line("loadgen runs in the simulator")
+}
+
+/// The resources that this process has used so far.
+pub(crate) fn own_usage() -> Usage {
+    if is_simulated() {
+        Usage::default()
+    } else {
+        process::usage(std::process::id()).unwrap_or_default()
+    }
 }
 
 /// A running thread and its outcomes.

@@ -8,16 +8,19 @@ use crate::histogram::Latency;
 use crate::load::schedule::Plan;
 use crate::options::args::Args;
 use crate::report::output::AppendFile;
+use crate::run::accounting::Accounting;
 use crate::run::broker_stages::StageCounts;
-use crate::run::lag::LagSampler;
 use crate::run::metrics_server::MetricsServer;
 use crate::run::screen::{DashboardData, Screen};
 use crate::run::target::Target;
 use crate::run::warmup::{Second, has_settled};
 use crate::verdict::result::{Heat, Sample, StageFound};
+use crate::workers::pool::Job;
 use crate::workers::progress::{INTERVAL, Interval, Progress, Window};
+use crate::workers::worker_thread::own_usage;
 use runtime::clock::{self, Nanos};
 use runtime::process::{self, Usage};
+use std::collections::VecDeque;
 use std::io::{IsTerminal, Write as _};
 use std::path::Path;
 use std::sync::Arc;
@@ -27,9 +30,8 @@ use std::time::Duration;
 use timeline::{Period, Timeline};
 
 /// The delay between the end of each second of the run and the completion of its sample, which lets
-/// the workers' latency histograms arrive. Agents report every 100 ms.
-const COLLECTION_DELAY: Duration = Duration::from_millis(150);
-const COLLECTION_DELAY_AGENTS: Duration = Duration::from_millis(400);
+/// the workers' latency histograms arrive.
+const COLLECTION_DELAY: Duration = Duration::from_millis(100);
 /// The interval at which acknowledgements are counted in a run with faults, to time the recovery.
 const OUTAGE_STEP: Duration = Duration::from_millis(10);
 
@@ -59,14 +61,10 @@ impl UsageSpan {
 
 type UsageSnapshot = (Usage, Option<Usage>, (u64, u64));
 
-/// The sample of a one-second interval that has ended and still waits for the workers' latency
-/// histograms.
+/// The sample of a one-second interval that has ended and still waits for the workers' reports.
 struct Pending {
     sample: Sample,
-    /// The total numbers of records sent, acknowledged and consumed by the end of this second.
-    counts: [u64; 3],
     second: u64,
-    due: Nanos,
 }
 
 /// Collects the per-second samples and the resource usage of one run.
@@ -77,9 +75,13 @@ pub(crate) struct Monitor<'t> {
     target: &'t Target,
     window: Window,
     next: Nanos,
-    last: (Nanos, [u64; 3], Usage, Option<Usage>),
+    last: (Nanos, Usage, Option<Usage>),
+    /// The time of the last tick. A thread that was suspended reports its events late, so a tick
+    /// takes counts only up to the previous one.
+    ticked_at: Nanos,
+    pub(crate) accounting: Accounting,
     pub(crate) samples: Vec<Sample>,
-    pending: Option<Pending>,
+    pending: VecDeque<Pending>,
     /// The last second of the run whose latencies were added to the heat map and the histogram
     /// logs.
     closed_second: u64,
@@ -118,26 +120,21 @@ enum StageScrape {
 }
 
 impl<'t> Monitor<'t> {
-    pub(crate) fn new(
-        args: &Args,
-        progress: &Arc<Progress>,
-        target: &'t Target,
-        window: Window,
-        dir: &Path,
-        exposed: MetricsServer,
-    ) -> Self {
-        let now = clock::now();
-        let own = process::usage(std::process::id()).unwrap_or_default();
+    pub(crate) fn new(job: &Job, target: &'t Target, dir: &Path, exposed: MetricsServer) -> Self {
+        let (args, progress, now) = (&*job.args, &job.progress, clock::now());
+        let window = progress.window();
         Self {
             args: args.clone(),
             plan: args.plan(),
             progress: Arc::clone(progress),
             target,
             window,
-            next: next_second(now, window.start()),
-            last: (now, [0; 3], own, target.usage()),
+            next: next_second(progress.starts_at(), window.start()),
+            last: (now, own_usage(), target.usage()),
+            ticked_at: now,
+            accounting: Accounting::new(job, dir),
             samples: Vec::new(),
-            pending: None,
+            pending: VecDeque::new(),
             closed_second: 0,
             heat: Heat::default(),
             timeline: Timeline::new(dir),
@@ -168,7 +165,7 @@ impl<'t> Monitor<'t> {
     }
 
     fn take(&self) -> UsageSnapshot {
-        let mut own = process::usage(std::process::id()).unwrap_or_default();
+        let mut own = own_usage();
         let [user_s, system_s] =
             self.progress.agents_cpu_us.each_ref().map(|us| us.load(Relaxed) as f64 / 1e6);
         (own.user_s, own.system_s) = (own.user_s + user_s, own.system_s + system_s);
@@ -185,8 +182,11 @@ impl<'t> Monitor<'t> {
 
     /// Records the last sample and the remaining latency histograms after the workers have ended.
     pub(crate) fn finish(&mut self, received: &Receiver<Interval>) {
-        self.tick(received, &None);
-        self.publish(received, &None);
+        self.tick(received, None);
+        self.accounting.finish(clock::now());
+        while let Some(pending) = self.pending.pop_front() {
+            self.publish(pending, received);
+        }
         self.timeline.receive(received.try_iter());
         while let Some(second) = self.timeline.first_waiting() {
             let second = second.max(self.closed_second + 1);
@@ -220,7 +220,6 @@ impl<'t> Monitor<'t> {
             self.window = Window::new(start, end);
             self.samples.iter_mut().for_each(|sample| sample.at_s += by_s);
             self.acked_at.iter_mut().for_each(|(at_s, _)| *at_s += by_s);
-            self.pending.iter_mut().for_each(|pending| pending.sample.at_s += by_s);
         }
         self.progress.settle(self.window);
         Some(self.window)
@@ -242,9 +241,9 @@ impl<'t> Monitor<'t> {
         });
     }
 
-    /// Polls the run's progress, and adds a sample to the series once a second. `lag` is `None`
-    /// while a lag sample is in progress.
-    pub(crate) fn tick(&mut self, received: &Receiver<Interval>, lag: &Option<LagSampler>) {
+    /// Polls the run's progress, and adds a sample to the series once a second. Agents have
+    /// reported their events up to `agents_until`.
+    pub(crate) fn tick(&mut self, received: &Receiver<Interval>, agents_until: Option<Nanos>) {
         let now = clock::now();
         if self.opened.is_none() && now >= self.window.start() {
             self.opened = Some(self.take());
@@ -252,53 +251,64 @@ impl<'t> Monitor<'t> {
         if now >= self.window.end() {
             self.close();
         }
-        let at_s = (now.0 as f64 - self.window.start().0 as f64) / 1e9;
         if !self.args.fault.is_empty() {
-            self.acked_at.push((at_s, self.progress.acked.load(Relaxed)));
-        }
-        if now >= self.next || self.pending.as_ref().is_some_and(|pending| now >= pending.due) {
-            self.publish(received, lag);
+            self.acked_at.push((self.window.second_of(now), self.progress.acked.load(Relaxed)));
         }
         if now >= self.next {
-            self.end_second(now, at_s);
+            self.end_second(now);
+        }
+        let ticked_at = std::mem::replace(&mut self.ticked_at, now);
+        let reported = agents_until.map_or(ticked_at, |until| until.min(now));
+        self.accounting.advance(reported);
+        let progress = Arc::clone(&self.progress);
+        let is_complete =
+            |pending: &Pending| progress.end_of(pending.second) + COLLECTION_DELAY <= reported;
+        while self.pending.front().is_some_and(is_complete) {
+            let pending = self.pending.pop_front().expect("it was just seen");
+            self.publish(pending, received);
         }
     }
 
-    /// Takes the rates and the resource usage of the second that has just ended.
-    fn end_second(&mut self, now: Nanos, at_s: f64) {
+    /// Takes the resource usage of the second that has just ended.
+    fn end_second(&mut self, now: Nanos) {
         self.next = next_second(now, self.window.start());
-        let progress = &self.progress;
-        let counts = [&progress.sent, &progress.acked, &progress.consumed]
-            .map(|counter| counter.load(Relaxed));
-        let seconds = now.since(self.last.0) as f64 / 1e9;
-        let rate = |index: usize| counts[index].saturating_sub(self.last.1[index]) as f64 / seconds;
-        let (own, broker, _) = self.take();
+        let (seconds, (own, broker, _)) = (now.since(self.last.0) as f64 / 1e9, self.take());
         let cores = |before: &Usage, after: &Usage| {
             ((after.user_s + after.system_s) - (before.user_s + before.system_s)).max(0.0) / seconds
         };
         let sample = Sample {
-            at_s,
-            planned_per_s: self.plan.as_ref().map(|plan| plan.rate_at(at_s - seconds / 2.0)),
-            sent_per_s: rate(0),
-            acked_per_s: rate(1),
-            consumed_per_s: rate(2),
-            failed: progress.failed.load(Relaxed),
-            broker_cores: self.last.3.as_ref().zip(broker.as_ref()).map(|(a, b)| cores(a, b)),
+            broker_cores: self.last.2.as_ref().zip(broker.as_ref()).map(|(a, b)| cores(a, b)),
             broker_resident_bytes: broker.map(|used| used.resident_bytes),
-            loadgen_cores: cores(&self.last.2, &own),
+            loadgen_cores: cores(&self.last.1, &own),
             ..Sample::default()
         };
-        self.last = (now, counts, own, broker);
-        let delay =
-            if self.args.agents.is_some() { COLLECTION_DELAY_AGENTS } else { COLLECTION_DELAY };
-        let second = progress.second_at(now).saturating_sub(1);
-        self.pending = Some(Pending { sample, counts, second, due: now + delay });
+        self.last = (now, own, broker);
+        let second = self.progress.second_at(now).saturating_sub(1);
+        self.pending.push_back(Pending { sample, second });
     }
 
-    /// Adds the latencies and the consumer lag to the sample of the second that ended last, and
-    /// appends that sample to the time series.
-    fn publish(&mut self, received: &Receiver<Interval>, lag: &Option<LagSampler>) {
-        let Some(Pending { mut sample, counts, second, .. }) = self.pending.take() else { return };
+    /// Adds the rates and the lag at the end of a second to its sample.
+    fn add_counts(&self, sample: &mut Sample, second: u64) {
+        let from = self.progress.end_of(self.closed_second).max(self.progress.starts_at());
+        let end = self.progress.end_of(second);
+        let seconds = end.since(from).max(1) as f64 / 1e9;
+        let [before, after] = [self.closed_second, second].map(|at| self.accounting.counts_at(at));
+        sample.at_s = self.window.second_of(end);
+        sample.planned_per_s =
+            self.plan.as_ref().map(|plan| plan.rate_at(sample.at_s - seconds / 2.0));
+        sample.sent_per_s = (after.sent - before.sent) as f64 / seconds;
+        sample.acked_per_s = (after.acknowledged - before.acknowledged) as f64 / seconds;
+        sample.consumed_per_s = (after.processed - before.processed) as f64 / seconds;
+        sample.failed = after.failed;
+        let groups = self.accounting.lag.at(end).map_or(&[][..], |lag| &lag.groups).iter();
+        sample.lag_records = groups.clone().map(|lag| lag.records).collect();
+        sample.lag_committed_records = groups.clone().map(|lag| Some(lag.uncommitted)).collect();
+        sample.lag_time_max_ms = groups.map(|lag| lag.age_ms).reduce(f64::max);
+    }
+
+    /// Completes the sample of a second, and appends it to the time series.
+    fn publish(&mut self, Pending { mut sample, second }: Pending, received: &Receiver<Interval>) {
+        self.add_counts(&mut sample, second);
         self.timeline.receive(received.try_iter());
         let [produce, e2e] = self.close_second(second, clock::now());
         self.closed_second = second;
@@ -307,28 +317,19 @@ impl<'t> Monitor<'t> {
         sample.e2e_p50_ms = e2e.percentile_ms(50.0);
         sample.e2e_p99_ms = e2e.percentile_ms(99.0);
         sample.e2e_max_ms = (e2e.count() > 0).then(|| e2e.max_ms());
-        if let Some(seen) = lag.as_ref().and_then(LagSampler::last) {
-            sample.lag_records.clone_from(&seen.behind);
-            sample.lag_committed_records.clone_from(&seen.committed);
-            sample.lag_time_max_ms = seen.max_time_ms();
-        } else if let Some(old) = self.samples.last().filter(|_| lag.is_none()) {
-            // While a lag sample is in progress, the previous one stands.
-            sample.lag_records.clone_from(&old.lag_records);
-            sample.lag_committed_records.clone_from(&old.lag_committed_records);
-            sample.lag_time_max_ms = old.lag_time_max_ms;
-        }
         if self.progress.is_settling() {
             self.take_second(&sample);
         }
         if !self.args.quiet {
             self.show(&sample);
         }
-        self.keep(sample, counts);
+        self.keep(sample);
     }
 
     /// Adds a sample to the metrics server, `series.jsonl` and the series.
-    fn keep(&mut self, sample: Sample, [sent, acked, consumed]: [u64; 3]) {
-        let counts = [sent, acked, consumed, sample.failed];
+    fn keep(&mut self, sample: Sample) {
+        let counts = self.accounting.counts_at(self.closed_second);
+        let counts = [counts.sent, counts.acknowledged, counts.processed, counts.failed];
         self.metrics_server.update(&sample, counts, &self.timeline.produce, &self.timeline.e2e);
         let mut line = serde_json::to_vec(&sample).expect("samples are serializable");
         line.push(b'\n');
@@ -338,7 +339,8 @@ impl<'t> Monitor<'t> {
 
     /// The write errors of the files that are incomplete.
     pub(crate) fn write_errors(&self) -> impl Iterator<Item = &String> {
-        self.timeline.files().chain([&self.series_file]).filter_map(AppendFile::error)
+        let files = self.timeline.files().chain([&self.series_file]);
+        files.filter_map(AppendFile::error).chain(self.accounting.lag.write_error())
     }
 
     /// Shows the progress. In a terminal, each line overwrites the previous one.

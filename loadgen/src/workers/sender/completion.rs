@@ -4,6 +4,7 @@ use super::{BatchSender, Lane, Link, PARTITION_BACKOFF};
 use crate::histogram::Run;
 use crate::verdict::error_codes::RETRIED;
 use crate::workers::batches::SealedBatch;
+use crate::workers::events::{Step, Stream};
 use crate::workers::throttle::PRODUCE_WAITS_FROM;
 use model::{ErrorCode, TopicRef};
 use runtime::clock::{self, Nanos};
@@ -83,7 +84,7 @@ impl BatchSender {
         }
         outcome.sequences[batch.slot].failed.push(batch.span());
         drop(outcome);
-        self.producer.progress.failed.fetch_add(records, Relaxed);
+        self.producer.progress.report(now, Step::Failed(records));
         self.recycle(batch);
     }
 
@@ -106,13 +107,22 @@ impl BatchSender {
         let now = clock::now();
         let malformed = |error| format!("malformed produce response: {error}");
         let (_, body) = read_response_header(frame, ApiKey::Produce, version).map_err(malformed)?;
+        let args = &self.producer.args;
+        let is_at_limit = lane.in_flight.borrow().len() >= args.max_in_flight as usize
+            || self.buffered_bytes.get() >= args.buffer_memory;
         let request = lane.in_flight.borrow_mut().pop_front();
         let request = request.ok_or("unexpected response")?;
-        self.outcome.borrow_mut().pace.on_response(request.sent_at, now);
+        let window = self.producer.progress.window();
+        let is_measured = now >= window.start() && window.is_before_end(request.sent_at);
+        self.outcome.borrow_mut().pace.on_response(
+            request.sent_at,
+            now,
+            is_at_limit && is_measured,
+        );
         let mut batches: VecDeque<SealedBatch> = request.batches.into();
         let layout = &self.producer.layout;
         let mut moved = false;
-        let read = produce::read_response(body, version, |topic, partition, error, _| {
+        let read = produce::read_response(body, version, |topic, partition, error, offset| {
             let TopicRef::Name(topic) = topic else { return };
             let is_it = |batch: &SealedBatch| layout.is(batch.slot, topic, partition);
             // Brokers normally return partitions in the order of the request.
@@ -123,7 +133,7 @@ impl BatchSender {
             };
             let Some(batch) = at.and_then(|at| batches.remove(at)) else { return };
             if error == ErrorCode::None {
-                self.acknowledge(batch, request.sent_at, now);
+                self.acknowledge(batch, offset, request.sent_at, now);
             } else if error == ErrorCode::OutOfOrderSequenceNumber
                 && self.identity.borrow().is_some()
             {
@@ -145,7 +155,7 @@ impl BatchSender {
             self.fail(forgotten, "the response left it out");
         }
         let throttle_time_ms = read.map_err(malformed)?;
-        let (until, window) = (lane.throttled_until.get(), self.producer.progress.window());
+        let until = lane.throttled_until.get();
         let until = self.outcome.borrow_mut().throttle.record(throttle_time_ms, now, until, window);
         if version >= PRODUCE_WAITS_FROM {
             lane.throttled_until.set(until);
@@ -157,7 +167,8 @@ impl BatchSender {
         Ok(())
     }
 
-    pub(super) fn acknowledge(&self, batch: SealedBatch, sent_at: Nanos, now: Nanos) {
+    /// Counts and times a batch that the cluster stored at `offset`, which is -1 with `acks=0`.
+    pub(super) fn acknowledge(&self, batch: SealedBatch, offset: i64, sent_at: Nanos, now: Nanos) {
         self.note_stall(&batch, now, true);
         let window = self.producer.progress.window();
         let timed = !self.producer.args.without_timing;
@@ -180,13 +191,6 @@ impl BatchSender {
             outcome.service.record(now.since(sent_at), in_window);
             outcome.queue.record(sent_at.since(batch.opened), in_window);
         }
-        if let Some(last) = batch.planned.last().filter(|_| in_window > 0) {
-            let first = batch.planned[0].max(window.start());
-            let middle = Nanos(first.0.midpoint(last.0));
-            let [at_s, latency_s] =
-                [middle.since(window.start()), now.since(middle)].map(|ns| ns as f64 / 1e9);
-            outcome.pace.on_acknowledged(at_s, latency_s, in_window);
-        }
         outcome.acked += in_window;
         outcome.sequences[batch.slot].acked += batch.planned.len() as u64;
         if window.contains(now) {
@@ -195,7 +199,14 @@ impl BatchSender {
             let of_warmup = batch.planned.iter().take_while(|at| **at < window.start());
             outcome.acked_of_warmup += of_warmup.count() as u64;
         }
-        self.producer.progress.acked.fetch_add(batch.planned.len() as u64, Relaxed);
+        let (producer, records) = (&self.producer, batch.planned.len() as u64);
+        let origin = (producer.number as u32, batch.first_sequence);
+        let (stream, first) = Stream::of(&producer.args, (batch.slot, offset), origin);
+        let scheduled = (batch.planned[0].0, batch.planned[batch.planned.len() - 1].0);
+        producer
+            .progress
+            .report(now, Step::Acknowledged(stream, (first, first + records), scheduled));
+        producer.progress.acked.fetch_add(records, Relaxed);
         self.recycle(batch);
     }
 }

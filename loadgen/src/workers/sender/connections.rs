@@ -4,6 +4,7 @@ use super::{
     BatchSender, InFlight, Lane, Link, NEVER, PARTITION_BACKOFF, REQUEST_CHUNK_BYTES, RETRY,
 };
 use crate::workers::batches::SealedBatch;
+use crate::workers::events::Step;
 use crate::workers::transaction::Transactions;
 use client::{Connection, Stream, receive_frame};
 use model::TopicRef;
@@ -12,7 +13,6 @@ use runtime::clock::{self, Nanos};
 use runtime::{spawn, timer};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use wire::header::finish_frame;
 use wire::{ApiKey, produce};
@@ -166,7 +166,7 @@ impl BatchSender {
                 let sent = socket.send(&mut pieces).await.is_ok();
                 for batch in batches {
                     if sent {
-                        self.acknowledge(batch, sent_at, clock::now());
+                        self.acknowledge(batch, -1, sent_at, clock::now());
                     } else {
                         self.fail(batch, "send failed");
                     }
@@ -211,7 +211,7 @@ impl BatchSender {
         let (progress, mut outcome) = (&self.producer.progress, self.outcome.borrow_mut());
         outcome.requests += 1;
         outcome.sent_in_window += if progress.window().contains(now) { records } else { 0 };
-        progress.sent.fetch_add(records, Relaxed);
+        progress.report(now, Step::Sent(records));
         now
     }
 

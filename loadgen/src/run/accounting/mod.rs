@@ -1,0 +1,201 @@
+//! The one accounting of a run's records, from which its timeline, its lag and its verdict derive.
+//!
+//! Producers and consumers report when records are sent, acknowledged, processed and committed. The
+//! accounting applies these events in the order of their times, so all counts at a checkpoint refer
+//! to the same instant, whichever thread or agent reported them. It sends no request.
+
+pub(crate) mod keeping_up;
+pub(crate) mod lag;
+mod outstanding;
+
+use crate::workers::events::{Event, Step, Stream};
+use crate::workers::pool::Job;
+use crate::workers::progress::Progress;
+use keeping_up::{Checkpoint, GroupWait, History};
+use lag::LagSamples;
+use outstanding::{Batch, Outstanding, Pending, Stage};
+use runtime::clock::Nanos;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The numbers of records that have completed each step.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Counts {
+    pub(crate) sent: u64,
+    pub(crate) acknowledged: u64,
+    pub(crate) failed: u64,
+    /// Summed over all groups.
+    pub(crate) processed: u64,
+}
+
+type Streams = BTreeMap<Stream, Outstanding>;
+
+pub(crate) struct Accounting {
+    progress: Arc<Progress>,
+    groups: usize,
+    /// The events after the time up to which all workers have reported.
+    waiting: Vec<Event>,
+    counts: Counts,
+    /// The counts at the end of each second of the run, from the first.
+    seconds: Vec<Counts>,
+    streams: Streams,
+    /// Checkpoint n is at `origin` plus n times the lag interval divided by `per_sample`. Every
+    /// checkpoint whose number is a multiple of `per_sample` is a lag sample.
+    origin: Nanos,
+    per_sample: i64,
+    next_checkpoint: i64,
+    /// Whether a worker was lost, after which no lag is known.
+    pub(crate) is_incomplete: bool,
+    pub(crate) history: History,
+    pub(crate) lag: LagSamples,
+}
+
+impl Accounting {
+    /// Starts the accounting of a run whose schedule is set.
+    pub(crate) fn new(job: &Job, dir: &Path) -> Self {
+        let (args, origin) = (&job.args, job.progress.window().start());
+        let groups = if args.consumer_count() == 0 { 0 } else { args.groups as usize };
+        let history = History::new(args, groups);
+        let mut accounting = Self {
+            progress: Arc::clone(&job.progress),
+            groups,
+            waiting: Vec::new(),
+            counts: Counts::default(),
+            seconds: Vec::new(),
+            streams: Streams::new(),
+            origin,
+            per_sample: args.lag_interval.div_duration_f64(history.step).ceil().max(1.0) as i64,
+            next_checkpoint: 0,
+            is_incomplete: false,
+            history,
+            lag: LagSamples::new(job, groups, dir),
+        };
+        while accounting.time_of(accounting.next_checkpoint) > job.progress.starts_at() {
+            accounting.next_checkpoint -= 1;
+        }
+        accounting.next_checkpoint += 1;
+        accounting
+    }
+
+    fn time_of(&self, checkpoint: i64) -> Nanos {
+        let after = self.lag.interval.as_nanos() as i128 * i128::from(checkpoint);
+        Nanos(self.origin.0.saturating_add_signed((after / i128::from(self.per_sample)) as i64))
+    }
+
+    /// Applies the events up to `until`, by which all workers have reported theirs.
+    pub(crate) fn advance(&mut self, until: Nanos) {
+        let mut events = std::mem::take(&mut self.waiting);
+        events.extend(self.progress.take_events());
+        events.sort_by_key(Event::at);
+        let mut due = self.next_due();
+        for event in events.drain(..events.partition_point(|event| event.at() <= until)) {
+            if due < event.at() {
+                due = self.reach(Nanos(event.0 - 1));
+            }
+            self.apply(event);
+        }
+        self.reach(until);
+        self.waiting = events;
+    }
+
+    /// Applies the remaining events after the workers have ended.
+    pub(crate) fn finish(&mut self, now: Nanos) {
+        self.advance(now);
+        std::mem::take(&mut self.waiting).into_iter().for_each(|event| self.apply(event));
+    }
+
+    fn next_second_end(&self) -> Nanos {
+        self.progress.end_of(self.seconds.len() as u64 + 1)
+    }
+
+    fn next_due(&self) -> Nanos {
+        self.time_of(self.next_checkpoint).min(self.next_second_end())
+    }
+
+    /// Takes the counts of the seconds and checkpoints up to `until`. Returns when the next is due.
+    fn reach(&mut self, until: Nanos) -> Nanos {
+        while self.next_second_end() <= until {
+            self.seconds.push(self.counts);
+        }
+        while self.time_of(self.next_checkpoint) <= until {
+            let (at, window) = (self.time_of(self.next_checkpoint), self.progress.window());
+            let is_measured = at + self.history.step > window.start() && at <= window.end();
+            if is_measured && !self.is_incomplete {
+                let wait = |pending: Pending| GroupWait {
+                    records: pending.records,
+                    waited_ns: at.since(pending.acknowledged),
+                };
+                let groups = self.unprocessed().into_iter().map(wait).collect();
+                self.history.push(Checkpoint::new(at, self.counts.acknowledged, groups));
+            }
+            if self.next_checkpoint % self.per_sample == 0 && self.groups > 0 && !self.is_incomplete
+            {
+                self.lag.sample(at, &self.streams);
+            }
+            if is_measured || self.next_checkpoint % 16 == 0 {
+                self.streams.values_mut().for_each(|stream| stream.shrink(at));
+            }
+            self.next_checkpoint += 1;
+        }
+        self.next_due()
+    }
+
+    fn apply(&mut self, Event(at, step): Event) {
+        match step {
+            Step::Sent(records) => self.counts.sent += records,
+            Step::Failed(records) => self.counts.failed += records,
+            Step::Acknowledged(stream, span, scheduled) => {
+                self.counts.acknowledged += span.1.saturating_sub(span.0);
+                self.history.on_acknowledged(Nanos(at), Nanos(scheduled.0));
+                if let Some(stream) = self.stream(stream) {
+                    stream.acknowledge(Batch { span, scheduled, acknowledged: at });
+                }
+            }
+            Step::Processed(group, stream, span, records) => {
+                self.counts.processed += records;
+                if records > 0 {
+                    self.history.on_processed(Nanos(at), group as usize);
+                }
+                if let Some(stream) = self.stream(stream) {
+                    stream.pass(Stage::Processed, group as usize, span);
+                }
+            }
+            Step::Committed(group, stream, span) => {
+                if let Some(stream) = self.stream(stream) {
+                    stream.pass(Stage::Committed, group as usize, span);
+                }
+            }
+        }
+    }
+
+    /// The stream's outstanding records, if the run has consumers and this partition.
+    fn stream(&mut self, stream: Stream) -> Option<&mut Outstanding> {
+        let offset = *self.progress.starts.get(stream.slot()).filter(|_| self.groups > 0)?;
+        let start = if stream.1.is_some() { 0 } else { u64::try_from(offset).unwrap_or(0) };
+        Some(self.streams.entry(stream).or_insert_with(|| Outstanding::new(self.groups, start)))
+    }
+
+    /// The acknowledged records that each group has not processed.
+    fn unprocessed(&self) -> Vec<Pending> {
+        let mut groups = vec![Pending::NONE; self.groups];
+        for stream in self.streams.values() {
+            stream.visit_pending(Stage::Processed, |group, pending| {
+                groups[group] = groups[group].plus(pending);
+            });
+        }
+        groups
+    }
+
+    /// The current lag, summed over all groups, if it is known.
+    pub(crate) fn total_lag(&self) -> Option<i64> {
+        let records = self.unprocessed().iter().map(|pending| pending.records as i64).sum();
+        (self.groups > 0 && !self.is_incomplete).then_some(records)
+    }
+
+    /// The counts at the end of a second of the run that the accounting has reached.
+    pub(crate) fn counts_at(&self, second: u64) -> Counts {
+        let Some(index) = (second as usize).checked_sub(1) else { return Counts::default() };
+        self.seconds.get(index).copied().unwrap_or(self.counts)
+    }
+}
