@@ -9,6 +9,7 @@
 
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::batch;
+use crate::experiments::differences::{Compared, ROUNDS_MIN, SIGNIFICANT, UNKNOWN, compare_all};
 use crate::experiments::tally::Tally;
 use crate::numbers::figure;
 use crate::options::applicability;
@@ -19,18 +20,13 @@ use crate::report::{html, markdown, summary};
 use crate::run::execute::execute;
 use crate::run::target::Target;
 use crate::session::Session;
-use crate::statistics::{bootstrap, holm, mann_whitney, median};
 use crate::terminal::print_line;
 use crate::terminal::status;
-use crate::verdict::result::{LatencyFound, RunResult};
+use crate::verdict::result::RunResult;
 use model::text::redacted;
 
-/// The minimum number of rounds for a verdict. With fewer rounds, the rank test cannot reach 5 %
-/// after the correction for eight metrics.
-const ROUNDS_MIN: u32 = 6;
 /// The maximum number of attempted rounds per requested round.
 const ATTEMPTS_PER_ROUND: u32 = 2;
-const SIGNIFICANT: f64 = 0.05;
 
 /// Options of `loadgen compare`.
 #[derive(clap::Args, Debug)]
@@ -54,131 +50,6 @@ pub(crate) struct CompareArgs {
 fn percentage(text: &str) -> Result<f64, String> {
     let parsed = crate::load::number(text.strip_suffix('%').unwrap_or(text));
     parsed.ok_or_else(|| "expected a percentage of at least 0".to_owned())
-}
-
-/// A metric on which the two sides are compared.
-struct Metric {
-    name: &'static str,
-    of: fn(&RunResult) -> Option<f64>,
-    more_is_better: bool,
-}
-
-/// Returns the latency percentile with this name, such as `p99`, or `None` if it mostly measures
-/// loadgen's own delay.
-fn reliable_percentile(latency: &LatencyFound, name: &str) -> Option<f64> {
-    latency.named().find(|(other, _)| *other == name && !latency.is_spoiled(name))?.1
-}
-
-static METRICS: [Metric; 8] = [
-    Metric {
-        name: "acknowledged records/s",
-        of: |r| Some(r.throughput.acknowledged_per_s),
-        more_is_better: true,
-    },
-    Metric {
-        name: "produce p50 ms",
-        of: |r| reliable_percentile(&r.latency.produce, "p50"),
-        more_is_better: false,
-    },
-    Metric {
-        name: "produce p99 ms",
-        of: |r| reliable_percentile(&r.latency.produce, "p99"),
-        more_is_better: false,
-    },
-    Metric {
-        name: "end-to-end p50 ms",
-        of: |r| reliable_percentile(&r.latency.end_to_end, "p50"),
-        more_is_better: false,
-    },
-    Metric {
-        name: "end-to-end p99 ms",
-        of: |r| reliable_percentile(&r.latency.end_to_end, "p99"),
-        more_is_better: false,
-    },
-    Metric {
-        name: "end-to-end p99.9 ms",
-        of: |r| reliable_percentile(&r.latency.end_to_end, "p99.9"),
-        more_is_better: false,
-    },
-    Metric {
-        name: "broker CPU s/million",
-        of: |r| r.resources.broker.as_ref().and_then(|used| used.cpu_s_per_million_records),
-        more_is_better: false,
-    },
-    Metric {
-        name: "loadgen CPU s/million",
-        of: |r| r.resources.loadgen.cpu_s_per_million_records,
-        more_is_better: false,
-    },
-];
-
-/// The comparison of one metric.
-#[derive(Clone, Debug, serde::Serialize)]
-struct Compared {
-    metric: String,
-    a: f64,
-    b: f64,
-    /// The ratio B / A of the medians. `low` and `high` bound its 95 % confidence interval.
-    ratio: f64,
-    low: f64,
-    high: f64,
-    /// The ratio of A's odd runs to its even runs, which shows the effect of noise alone.
-    noise: f64,
-    p: f64,
-    /// "B better", "B worse", "~" (no significant difference) or "too few rounds".
-    verdict: String,
-    regression: bool,
-}
-
-/// Compares one metric, given its value in each round and the corrected p-value.
-fn compare(metric: &Metric, a: &[f64], b: &[f64], tolerance: f64, p: f64) -> Compared {
-    let rounds: Vec<f64> = (0..a.len()).map(|round| round as f64).collect();
-    let of = |values: &[f64], drawn: &[f64]| {
-        median(&drawn.iter().map(|round| values[*round as usize]).collect::<Vec<_>>())
-    };
-    let (low, high) = bootstrap(&rounds, 1, |drawn| of(b, drawn) / of(a, drawn));
-    let ratio = median(b) / median(a);
-    let [odd, even] =
-        [0, 1].map(|from| a.iter().copied().skip(from).step_by(2).collect::<Vec<_>>());
-    let differs = p < SIGNIFICANT && (low > 1.0 || high < 1.0);
-    let worse = if metric.more_is_better { ratio < 1.0 } else { ratio > 1.0 };
-    let verdict = match (a.len() < ROUNDS_MIN as usize, differs) {
-        (true, _) => "too few rounds",
-        (false, false) => "~",
-        (false, true) if worse => "B worse",
-        (false, true) => "B better",
-    };
-    let beyond = if metric.more_is_better { high < 1.0 - tolerance } else { low > 1.0 + tolerance };
-    Compared {
-        metric: metric.name.to_owned(),
-        a: median(a),
-        b: median(b),
-        ratio,
-        low,
-        high,
-        noise: if even.is_empty() { 1.0 } else { median(&odd) / median(&even) },
-        p,
-        verdict: verdict.to_owned(),
-        regression: differs && beyond && a.len() >= ROUNDS_MIN as usize,
-    }
-}
-
-fn compare_all(a: &[RunResult], b: &[RunResult], tolerance: f64) -> Vec<Compared> {
-    // A round counts for a metric if both of its runs measured that metric.
-    let values = |metric: &'static Metric| {
-        let of = |run| (metric.of)(run).filter(|value| *value > 0.0);
-        let (a, b): (Vec<f64>, Vec<f64>) =
-            a.iter().zip(b).filter_map(|(a, b)| of(a).zip(of(b))).unzip();
-        (!a.is_empty()).then_some((metric, a, b))
-    };
-    let found: Vec<(&Metric, Vec<f64>, Vec<f64>)> = METRICS.iter().filter_map(values).collect();
-    let raw: Vec<f64> = found.iter().map(|(_, a, b)| mann_whitney(a, b)).collect();
-    let corrected = holm(&raw);
-    found
-        .iter()
-        .zip(corrected)
-        .map(|((metric, a, b), p)| compare(metric, a, b, tolerance, p))
-        .collect()
 }
 
 pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatus, Failure> {
@@ -234,12 +105,14 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatu
         report(&args, &found, &compared, (left_out, tally), &output)?;
     }
     let is_regression = compared.iter().any(|line| line.regression);
+    let is_unknown = compared.iter().any(|line| line.is_required && line.verdict == UNKNOWN);
     Ok(match tally.ending() {
         _ if session.is_interrupted() => ExitStatus::Interrupted,
         Some(ExitStatus::Inconclusive) | None if is_regression => ExitStatus::Regression,
         Some(ending) => ending,
         None if found[0].is_empty() => ExitStatus::Invalid,
         None if found[0].len() < args.rounds.min(ROUNDS_MIN) as usize => ExitStatus::Inconclusive,
+        None if is_unknown => ExitStatus::Inconclusive,
         None => ExitStatus::Success,
     })
 }
@@ -284,6 +157,18 @@ fn differences(a: &RunResult, b: &RunResult) -> Vec<String> {
         }
     }
     lines
+}
+
+/// One sentence for each metric in which loadgen's own delay could hide a regression.
+fn unknown(compared: &[Compared]) -> Vec<String> {
+    let sentence = |line: &Compared| {
+        format!(
+            "loadgen's own delay could hide a regression in {}; give loadgen an idle machine or \
+             --agents.",
+            line.metric
+        )
+    };
+    compared.iter().filter(|line| line.verdict == UNKNOWN).map(sentence).collect()
 }
 
 fn notes(found: &[Vec<RunResult>; 2], differ: &[String], left_out: usize) -> Vec<String> {
@@ -337,10 +222,11 @@ fn report(
     let rows: Vec<Vec<String>> = compared
         .iter()
         .map(|c| {
+            let [a, b] = c.upper_bounds.map(|is_bound| if is_bound { "<=" } else { "" });
             vec![
                 c.metric.clone(),
-                format!("{:.3}", c.a),
-                format!("{:.3}", c.b),
+                format!("{a}{:.3}", c.a),
+                format!("{b}{:.3}", c.b),
                 format!("{:.3}", c.ratio),
                 format!("{:.3} to {:.3}", c.low, c.high),
                 format!("{:.3}", c.noise),
@@ -350,7 +236,7 @@ fn report(
         })
         .collect();
     let differ = differences(&found[0][0], &found[1][0]);
-    let notes = [tally.findings(), notes(found, &differ, left_out)].concat();
+    let notes = [tally.findings(), unknown(compared), notes(found, &differ, left_out)].concat();
     let (a, b) = (redacted(&args.a), redacted(&args.b));
     let json = serde_json::json!({
         "format": "weir-loadgen-compare", "format_version": 1,
@@ -386,44 +272,4 @@ fn report(
     output.write("report.md", &text)?;
     crate::report::output::show(&text, output.dir());
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use runtime::random::Random;
-
-    fn noisy(random: &mut Random, level: f64) -> f64 {
-        level * (0.95 + random.below(1000) as f64 / 10_000.0)
-    }
-
-    #[test]
-    fn compare_detects_real_differences_and_ignores_noise() {
-        let mut random = Random::new(3);
-        let (mut false_claims, mut missed) = (0, 0);
-        for _ in 0..200 {
-            let draw = |random: &mut Random, level: f64| -> Vec<f64> {
-                (0..8).map(|_| noisy(random, level)).collect()
-            };
-            let (a, same, slower) =
-                (draw(&mut random, 10.0), draw(&mut random, 10.0), draw(&mut random, 12.0));
-            let metric = &METRICS[2];
-            let verdict = |b: &[f64]| compare(metric, &a, b, 0.1, mann_whitney(&a, b));
-            false_claims += u32::from(verdict(&same).verdict != "~");
-            let found = verdict(&slower);
-            missed += u32::from(found.verdict != "B worse");
-            assert!(found.low <= found.ratio && found.ratio <= found.high);
-        }
-        assert!(false_claims <= 14, "{false_claims} of 200 comparisons were false positives");
-        assert!(missed <= 2, "{missed} of 200 differences of 20 % were missed");
-    }
-
-    #[test]
-    fn few_rounds_give_no_verdict_and_lower_throughput_is_a_regression() {
-        let few = compare(&METRICS[2], &[1.0; 5], &[9.0; 5], 0.1, 0.01);
-        assert_eq!(few.verdict, "too few rounds");
-        let (a, b) = ([10.0, 10.1, 10.2, 10.3, 10.4, 10.5], [8.0, 8.1, 8.2, 8.3, 8.4, 8.5]);
-        let slower = compare(&METRICS[0], &a, &b, 0.1, mann_whitney(&a, &b));
-        assert_eq!((slower.verdict.as_str(), slower.regression), ("B worse", true));
-    }
 }

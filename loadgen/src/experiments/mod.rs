@@ -2,6 +2,7 @@
 
 mod batch;
 pub(crate) mod compare;
+mod differences;
 pub(crate) mod durability;
 pub(crate) mod mix;
 pub(crate) mod plan;

@@ -69,7 +69,7 @@ impl SearchArgs {
             run.assert.push(DEFAULT_OBJECTIVE.parse().expect("an objective"));
         }
         (run.quiet, run.dry_run, run.metrics_listen) = (true, false, None);
-        // Do not replay a recording, and sample the lag often enough to tell whether it grows.
+        // Do not replay a recording, and sample the lag often enough to show its peak.
         run.replay = None;
         run.lag_interval = run.lag_interval.min(run.duration / LAG_SAMPLES);
         run
@@ -170,13 +170,16 @@ pub(crate) fn evaluate_trial(result: &RunResult) -> (TrialOutcome, String) {
     {
         return (TrialOutcome::Fail, "records lost, duplicated, reordered or corrupt".to_owned());
     }
-    let missed = result.objectives.iter().find(|objective| objective.outcome != "PASS");
+    let with_outcome = |name: &str| result.objectives.iter().find(|one| one.outcome == name);
+    let missed = with_outcome("FAIL").or_else(|| with_outcome("INCONCLUSIVE"));
     let growing = result.lag.groups.iter().find(|group| group.trend == "growing");
+    let is_lag_known = result.lag.groups.iter().all(|group| group.trend != "unknown");
     let own = result.bottleneck.as_deref() == Some("generator");
     // Generator delay only increases latencies, so a trial that passes with the delay would also
     // pass without it.
     let is_complete = result.throughput.schedule_met >= RATE_MET && result.failed_records == 0;
-    if own && missed.is_none() && growing.is_none() && is_complete && result.lag.drain_s.is_some() {
+    let has_kept_up = is_lag_known && growing.is_none() && result.lag.drain_s.is_some();
+    if own && missed.is_none() && is_complete && has_kept_up {
         return (TrialOutcome::Pass, "passed despite generator delay".to_owned());
     }
     if own {
@@ -184,12 +187,15 @@ pub(crate) fn evaluate_trial(result: &RunResult) -> (TrialOutcome, String) {
         return (TrialOutcome::Invalid, format!("{}{details}", Cause::OwnLimit));
     }
     if let Some(why) = result.invalid.first() {
-        let reported = if !is_complete || result.is_result() {
+        let reported = if !is_complete || growing.is_some() || result.is_result() {
             TrialOutcome::Fail
         } else {
             TrialOutcome::Invalid
         };
         return (reported, why.to_string());
+    }
+    if let Some(group) = growing {
+        return (TrialOutcome::Fail, format!("the lag of group {} grew", group.group));
     }
     if let Some(missed) = missed {
         if missed.outcome == "INCONCLUSIVE" && missed.found.is_some() {
@@ -210,9 +216,9 @@ pub(crate) fn evaluate_trial(result: &RunResult) -> (TrialOutcome, String) {
             format!("{}: {} (found {found})", missed.objective, missed.outcome),
         );
     }
-    match growing {
-        Some(group) => (TrialOutcome::Fail, format!("the lag of group {} grew", group.group)),
-        None => (TrialOutcome::Pass, String::new()),
+    match is_lag_known {
+        false => (TrialOutcome::Invalid, "the lag is unknown".to_owned()),
+        true => (TrialOutcome::Pass, String::new()),
     }
 }
 

@@ -93,6 +93,8 @@ pub(crate) struct Point {
     pub(crate) values: Vec<(String, String)>,
     pub(crate) runs: usize,
     pub(crate) acknowledged_per_s: f64,
+    /// The records per second that one group processed, on average over the groups.
+    pub(crate) consumed_per_s: Option<f64>,
     pub(crate) mb_per_s: f64,
     pub(crate) schedule_met: f64,
     pub(crate) produce_p50_ms: Option<f64>,
@@ -127,11 +129,15 @@ impl Point {
             let found: Vec<f64> = results.iter().filter_map(of).collect();
             (!found.is_empty()).then(|| median(&found))
         };
-        let worst = results.iter().max_by_key(|run| (run.has_failed_verification(), run.exit_code));
+        let badness = |run: &&RunResult| {
+            (run.has_failed_verification(), run.exit_code, run.has_growing_lag())
+        };
+        let worst = results.iter().max_by_key(badness);
         Self {
             values,
             runs: results.len(),
             acknowledged_per_s: middle(&|r| r.throughput.acknowledged_per_s),
+            consumed_per_s: some(&RunResult::consumed_per_group_s),
             mb_per_s: middle(&RunResult::mb_per_s),
             schedule_met: middle(&|r| r.throughput.schedule_met),
             produce_p50_ms: some(&|r| r.latency.produce.p50_ms),
@@ -310,6 +316,7 @@ fn row(p: &Point) -> Vec<String> {
         ms(p.broker_cpu_s_per_million_records),
         ms(p.broker_cpu_s_per_gb),
         ms(p.loadgen_cpu_s_per_million_records),
+        or_dash(p.consumed_per_s, thousands),
     ]);
     row
 }
@@ -330,6 +337,7 @@ fn report(args: &SweepArgs, points: &[Point], load: &str, output: &Output) -> Re
         "broker CPU s/M",
         "broker CPU s/GB",
         "loadgen CPU s/M",
+        "consumed/s per group",
     ]);
     let mut rows: Vec<Vec<String>> = points.iter().map(row).collect();
     output.write("sweep.csv", &csv_table(&head, &rows, args.vary.len() + 1))?;

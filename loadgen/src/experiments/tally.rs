@@ -36,7 +36,9 @@ impl Tally {
             return;
         }
         self.measured[side] += 1;
-        self.fell_behind[side] += u32::from(is_gone || run.cluster_fell_behind());
+        self.fell_behind[side] += u32::from(
+            is_gone || run.cluster_fell_behind() || run.open_loop && run.has_growing_lag(),
+        );
         self.failed_verification[side] += u32::from(run.has_failed_verification());
     }
 
