@@ -10,7 +10,8 @@ use client::{Connection, Stream, receive_frame};
 use model::TopicRef;
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::clock::{self, Nanos};
-use runtime::{spawn, timer};
+use runtime::notify::Notify;
+use runtime::{race, spawn, timer};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -34,7 +35,7 @@ impl BatchSender {
                     in_flight: RefCell::default(),
                     window_full_ns: Cell::new(0),
                     sending: Cell::new(false),
-                    is_backing_off: Cell::new(false),
+                    has_new_batch: Notify::default(),
                 }));
                 lanes.len() - 1
             }));
@@ -155,9 +156,11 @@ impl BatchSender {
             }
             let mut batches = self.take_request(&lane);
             if batches.is_empty() {
-                lane.is_backing_off.set(true);
-                self.until_changed_or(clock::now() + PARTITION_BACKOFF).await;
-                lane.is_backing_off.set(false);
+                let mut is_woken = false;
+                let new_batch = lane
+                    .has_new_batch
+                    .until(|| std::mem::replace(&mut is_woken, true).then_some(()));
+                race(new_batch, self.until_changed_or(clock::now() + PARTITION_BACKOFF)).await;
                 continue;
             }
             let socket = self.encode(&lane, &batches, &mut pieces);

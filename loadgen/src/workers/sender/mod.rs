@@ -54,8 +54,8 @@ struct Lane {
     /// The nanoseconds of the measurement during which `--max-in-flight` held a ready batch back.
     window_full_ns: Cell<u64>,
     sending: Cell<bool>,
-    /// The ready batches are in backoff, and the sending task waits for others.
-    is_backing_off: Cell<bool>,
+    /// Wakes the sending task if it waits because its ready batches are in backoff.
+    has_new_batch: Notify,
 }
 
 struct Link {
@@ -250,8 +250,8 @@ impl BatchSender {
         for lane in self.lanes.borrow().iter().filter(|lane| lane.ready_at.get() <= now) {
             if !lane.sending.replace(true) {
                 spawn(Rc::clone(self).send(Rc::clone(lane)));
-            } else if lane.is_backing_off.get() {
-                self.changed.notify();
+            } else {
+                lane.has_new_batch.notify();
             }
         }
     }
