@@ -105,30 +105,31 @@ impl Drop for Link {
 
 /// The frames on their way in one direction, each with its time of arrival.
 #[derive(Default)]
-struct Queue {
+pub(super) struct Queue {
     frames: RefCell<VecDeque<(Nanos, SharedBytes)>>,
     changed: Notify,
 }
 
 impl Queue {
-    fn push(&self, at: Nanos, frame: SharedBytes) {
+    pub(super) fn push(&self, at: Nanos, frame: SharedBytes) {
         self.frames.borrow_mut().push_back((at, frame));
         self.changed.notify();
     }
 
-    async fn deliver(&self, to: &Socket) {
-        loop {
-            let (at, frame) = self.changed.until(|| self.frames.borrow_mut().pop_front()).await;
-            timer::sleep_until(at).await;
-            if to.send(&mut vec![frame]).await.is_err() {
-                return;
-            }
-        }
+    /// Waits until the next frame has arrived, and returns it with its time of arrival.
+    pub(super) async fn next(&self) -> (Nanos, SharedBytes) {
+        let (at, frame) = self.changed.until(|| self.frames.borrow_mut().pop_front()).await;
+        timer::sleep_until(at).await;
+        (at, frame)
+    }
+
+    pub(super) async fn deliver(&self, to: &Socket) {
+        while to.send(&mut vec![self.next().await.1]).await.is_ok() {}
     }
 }
 
 /// Visits each frame of a socket, until it closes.
-async fn read_frames(from: &Socket, mut visit: impl FnMut(SharedBytes)) {
+pub(super) async fn read_frames(from: &Socket, mut visit: impl FnMut(SharedBytes)) {
     let mut pool = ReceivePool::new(CHUNK_BYTES, 4);
     let mut buffer = ReceiveBuffer::new(&mut pool);
     while let Ok(total) = frame_bytes(buffer.bytes(), FRAME_BYTES_MAX) {

@@ -6,4 +6,6 @@ mod cases;
 mod figures;
 mod link;
 pub(crate) mod selftest;
+#[cfg(test)]
+mod simulation;
 pub(crate) mod sink;

@@ -1,0 +1,210 @@
+//! The consumer lag that follows from the stub's ledger.
+
+use super::ledger::{Bounds, JITTER, NEVER, Record, Steps, max, sum};
+use super::oracle::Oracle;
+use serde_json::Value;
+
+/// The acknowledged records that a group has not yet processed or committed at one time.
+pub(super) struct Pending {
+    pub(super) by_partition: Vec<Bounds>,
+    /// The seconds since the oldest of them was scheduled, and since the first was acknowledged.
+    pub(super) age: Bounds,
+    pub(super) wait: Bounds,
+}
+
+impl Pending {
+    pub(super) fn records(&self) -> Bounds {
+        sum(self.by_partition.iter().copied())
+    }
+}
+
+impl Oracle<'_> {
+    fn pending(&self, at: f64, done: impl Fn(&Steps) -> Bounds) -> Pending {
+        let none = Bounds(0.0, 0.0);
+        let partitions = self.scenario.topics * self.scenario.partitions;
+        let mut pending = Pending { by_partition: vec![none; partitions], age: none, wait: none };
+        // Without acknowledgements, or where the cluster lost records and reused their offsets,
+        // the order of the log is not that in which loadgen knows the records.
+        let is_stored = |record: &Record| record.offset.is_some();
+        for (record, steps) in self.records() {
+            let (acknowledged, done) = (steps.acknowledged, done(steps));
+            if acknowledged.0 > at || self.ledger.resumed(done.1) + JITTER <= at {
+                continue;
+            }
+            let is_certain = f64::from(acknowledged.1 <= at && done.0 > at && is_stored(record));
+            let total = &mut pending.by_partition[record.partition];
+            *total = total.plus(Bounds(is_certain, 1.0));
+            let age = at - record.scheduled;
+            pending.age = pending.age.max(Bounds(age * is_certain, age));
+            let wait = Bounds((at - acknowledged.1) * is_certain, at - acknowledged.0);
+            pending.wait = pending.wait.max(wait);
+        }
+        pending
+    }
+
+    pub(super) fn unprocessed(&self, group: usize, at: f64) -> Pending {
+        self.pending(at, |steps| steps.processed[group])
+    }
+
+    fn uncommitted(&self, group: usize, at: f64) -> Bounds {
+        self.pending(at, |steps| steps.committed[group]).records()
+    }
+
+    /// The times of the lag samples up to `until`. They count from the start of the measurement.
+    fn sample_times(&self, after: f64, until: f64) -> Vec<f64> {
+        let interval = self.scenario.lag_interval;
+        let times = (-100..1000).map(|step| self.window.0 + 1e-4 + f64::from(step) * interval);
+        times.filter(|at| *at > after + 1e-3 && *at < until + 1e-3).collect()
+    }
+
+    pub(super) fn check_lag(&mut self) {
+        let groups = self.scenario.active_groups();
+        let reported = self.reported("lag/groups").as_array().unwrap().len();
+        self.require("lag/groups", reported == groups, groups);
+        let times =
+            if groups == 0 { Vec::new() } else { self.sample_times(self.window.0, self.window.1) };
+        self.equal("lag/samples_measured", times.len());
+        self.equal("lag/errors", 0);
+        if groups == 0 {
+            self.equal("lag/samples", 0);
+            self.equal("partitions/0/max_lag_records", Value::Null);
+            return self.equal("lag/end_records", Value::Null);
+        }
+        self.equal("lag/interval_s", self.scenario.lag_interval);
+        let before_end = self.sample_times(self.start, self.window.1).len() as f64;
+        self.within("lag/samples", Bounds(before_end, NEVER));
+        (0..groups).for_each(|group| self.check_group(group, &times));
+        self.check_lag_series();
+        self.check_partitions(&times);
+        self.check_drain();
+    }
+
+    fn check_group(&mut self, group: usize, times: &[f64]) {
+        let path = format!("lag/groups/{group}");
+        self.equal(&format!("{path}/group"), group);
+        let samples: Vec<Pending> = times.iter().map(|at| self.unprocessed(group, *at)).collect();
+        let records = || samples.iter().map(Pending::records);
+        for (name, bounds) in [
+            ("max_records", max(records())),
+            ("mean_records", sum(records()).map(|total| total / times.len() as f64)),
+            ("max_partition_records", max(samples.iter().flat_map(|one| one.by_partition.clone()))),
+            ("max_committed_records", max(times.iter().map(|at| self.uncommitted(group, *at)))),
+            ("max_time_ms", self.in_ms(max(samples.iter().map(|one| one.age)))),
+        ] {
+            match times {
+                [] => self.equal(&format!("{path}/{name}"), Value::Null),
+                _ => self.within(&format!("{path}/{name}"), bounds),
+            }
+        }
+        if times.len() < 8 {
+            return self.equal(&format!("{path}/slope_per_s"), Value::Null);
+        }
+        let mut slopes = [Vec::new(), Vec::new()];
+        for (later, earlier) in
+            (0..times.len()).flat_map(|later| (0..later).map(move |at| (later, at)))
+        {
+            let growth = samples[later].records().minus(samples[earlier].records());
+            slopes[0].push(growth.0 / (times[later] - times[earlier]));
+            slopes[1].push(growth.1 / (times[later] - times[earlier]));
+        }
+        slopes.iter_mut().for_each(|slopes| slopes.sort_by(f64::total_cmp));
+        let count = slopes[0].len();
+        let median = Bounds(slopes[0][(count - 1) / 2] - 0.01, slopes[1][count / 2] + 0.01);
+        self.within(&format!("{path}/slope_per_s/0"), median);
+    }
+
+    /// An age in milliseconds, with the margin for the clocks of agents and for rounding.
+    fn in_ms(&self, age: Bounds) -> Bounds {
+        Bounds(age.0 * 998.0 - 1.0, age.1 * 1002.0 + 1.0)
+    }
+
+    fn check_lag_series(&mut self) {
+        for (index, sample) in self.reported("series").as_array().unwrap().iter().enumerate() {
+            let end = self.window.0 + sample["at_s"].as_f64().unwrap().round();
+            let path = format!("series/{index}");
+            let Some(at) = self.sample_times(self.start, end).pop() else {
+                self.equal(&format!("{path}/lag_records"), Vec::<i64>::new());
+                self.equal(&format!("{path}/lag_time_max_ms"), Value::Null);
+                continue;
+            };
+            let mut age = Bounds(0.0, 0.0);
+            if sample["lag_records"].as_array().unwrap().is_empty() {
+                self.require(&format!("{path}/lag_records"), false, "a sample");
+                continue;
+            }
+            for group in 0..self.scenario.groups {
+                let pending = self.unprocessed(group, at);
+                age = age.max(pending.age);
+                self.within(&format!("{path}/lag_records/{group}"), pending.records());
+                self.within(
+                    &format!("{path}/lag_committed_records/{group}"),
+                    self.uncommitted(group, at),
+                );
+            }
+            self.within(&format!("{path}/lag_time_max_ms"), self.in_ms(age));
+        }
+    }
+
+    fn check_partitions(&mut self, times: &[f64]) {
+        let last_ack = self.steps.iter().map(|steps| steps.answered.1).fold(0.0, f64::max);
+        let highest = |times: &[f64]| {
+            let mut highest =
+                vec![Bounds(0.0, 0.0); self.scenario.topics * self.scenario.partitions];
+            for (group, at) in
+                (0..self.scenario.groups).flat_map(|group| times.iter().map(move |at| (group, at)))
+            {
+                let lags = self.unprocessed(group, *at).by_partition;
+                highest.iter_mut().zip(lags).for_each(|(highest, lag)| *highest = highest.max(lag));
+            }
+            highest
+        };
+        // The lag can only fall after the last acknowledgement.
+        let all_times = self.sample_times(self.start, last_ack + self.scenario.lag_interval);
+        for (index, (low, high)) in highest(times).into_iter().zip(highest(&all_times)).enumerate()
+        {
+            if !times.is_empty() {
+                self.within(&format!("partitions/{index}/max_lag_records"), Bounds(low.0, high.1));
+            }
+        }
+        for (rank, place) in self.reported("lag/worst").as_array().unwrap().iter().enumerate() {
+            let topic = place["topic"].as_str().unwrap().split('-').nth(2);
+            let first =
+                topic.map_or(0, |number| number.parse().unwrap()) * self.scenario.partitions;
+            let [group, partition] =
+                ["group", "partition"].map(|name| place[name].as_u64().unwrap() as usize);
+            let path = format!("lag/worst/{rank}");
+            for (index, point) in place["points"].as_array().unwrap().iter().enumerate().step_by(3)
+            {
+                let at = self.window.0 + 1e-4 + point[0].as_f64().unwrap();
+                let lag = self.unprocessed(group, at).by_partition[first + partition];
+                self.within(&format!("{path}/points/{index}/1"), lag);
+            }
+            self.within(&format!("{path}/group"), Bounds(0.0, self.scenario.groups as f64 - 1.0));
+            self.within(
+                &format!("{path}/partition"),
+                Bounds(0.0, self.scenario.partitions as f64 - 1.0),
+            );
+        }
+    }
+
+    fn check_drain(&mut self) {
+        let stored = || self.records().filter(|(record, _)| record.offset.is_some());
+        let processed = max(stored().flat_map(|(_, steps)| steps.processed.clone()));
+        let acknowledged =
+            max(self.steps.iter().map(|steps| steps.acknowledged).filter(|at| at.0 < NEVER));
+        // `--drain-timeout` is 30 s.
+        if !self.has_drained() {
+            return self.require(
+                "lag/drain_s",
+                processed.1 > self.window.1 + 29.0,
+                processed.minus(acknowledged),
+            );
+        }
+        let drain = processed.minus(acknowledged).map(|seconds| seconds.max(0.0));
+        self.within("lag/drain_s", drain);
+        let lost =
+            self.records().filter(|(record, _)| record.offset.is_none() && !record.is_rejected);
+        let lost = lost.count() * self.scenario.groups;
+        self.within("lag/end_records", Bounds(0.0, lost as f64));
+    }
+}

@@ -1,0 +1,114 @@
+//! The stub's connections. They add the scenario's delay, bandwidth and stalls to whole frames, so
+//! that the stub knows when each request left loadgen and when each response reaches it.
+
+use super::scenario::Stalled;
+use super::stub::Stub;
+use crate::calibrate::link::{Queue, read_frames};
+use runtime::buffer::SharedBytes;
+use runtime::clock::{self, Nanos};
+use runtime::socket::{Listener, Socket};
+use runtime::{race, spawn, timer};
+use std::cell::Cell;
+use std::rc::Rc;
+use wire::ApiKey;
+use wire::header::{RequestHeader, begin_response, finish_frame};
+
+pub(super) fn now() -> f64 {
+    clock::now().0 as f64 / 1e9
+}
+
+pub(super) fn nanos(seconds: f64) -> Nanos {
+    Nanos((seconds * 1e9) as u64)
+}
+
+/// What the stub knows about the connection of a request.
+pub(super) struct Peer {
+    pub(super) broker: usize,
+    /// The last assignment that began before the connection. A consumer opens its fetch connections
+    /// as soon as it knows its committed offsets, so this identifies it.
+    pub(super) assignment: Option<usize>,
+    /// When the current request left loadgen.
+    pub(super) sent: f64,
+}
+
+/// One direction of a link that all connections share.
+#[derive(Default)]
+pub(super) struct Pipe {
+    free_at: Cell<f64>,
+}
+
+impl Pipe {
+    /// When a frame that is ready now has left.
+    pub(super) fn carry(&self, bytes: usize, bandwidth: Option<f64>) -> f64 {
+        let seconds = bandwidth.map_or(0.0, |per_s| bytes as f64 / per_s);
+        self.free_at.set(self.free_at.get().max(now()) + seconds);
+        self.free_at.get()
+    }
+}
+
+impl Stub {
+    pub(super) async fn listen(self: Rc<Self>, broker: usize) {
+        let listener = Listener::bind(self.address(broker), false).unwrap();
+        while let Ok(socket) = listener.accept().await {
+            let assignment = self.ledger().assignments.len().checked_sub(1);
+            spawn(Rc::clone(&self).serve(socket, Peer { broker, assignment, sent: 0.0 }));
+        }
+    }
+
+    async fn serve(self: Rc<Self>, socket: Socket, mut peer: Peer) {
+        let (requests, responses) = (Queue::default(), Queue::default());
+        let (departures, is_closed) = (Queue::default(), Cell::new(false));
+        let receive = async {
+            let queue = |frame: SharedBytes| {
+                let left = match RequestHeader::read(&frame[4..]).unwrap().0 {
+                    ApiKey::Produce => self.up.carry(frame.len(), self.cluster.produce_bandwidth),
+                    _ => now(),
+                };
+                departures.push(clock::now(), frame.clone());
+                requests.push(nanos(left + self.cluster.round_trip / 2.0), frame);
+            };
+            read_frames(&socket, queue).await;
+            is_closed.set(true);
+        };
+        let process = async {
+            loop {
+                let (_, frame) = requests.next().await;
+                peer.sent = departures.next().await.0.0 as f64 / 1e9;
+                let (key, header, body) = RequestHeader::read(&frame[4..]).unwrap();
+                timer::sleep_until(nanos(self.stall_end(key, peer.broker))).await;
+                // Requests without a response are still on the link when their producer ends.
+                if is_closed.get() && key != ApiKey::Produce {
+                    return;
+                }
+                let mut out = Vec::new();
+                begin_response(&mut out, key, header.version, header.correlation_id);
+                let request = (key, header.version, body);
+                if let Some(arrival) = self.respond(request, &peer, &mut out).await {
+                    finish_frame(&mut out, 0, 0);
+                    responses.push(nanos(arrival), SharedBytes::copy_of(&out));
+                }
+            }
+        };
+        let transfer = async {
+            race(receive, responses.deliver(&socket)).await;
+            std::future::pending().await
+        };
+        race(process, transfer).await;
+    }
+
+    /// When the broker can process a request that arrives now.
+    fn stall_end(&self, key: ApiKey, broker: usize) -> f64 {
+        let (Some((stalled, period)), Some(start), 0) = (self.cluster.stall, self.start(), broker)
+        else {
+            return now();
+        };
+        let applies = match stalled {
+            Stalled::All => true,
+            Stalled::Produce => key == ApiKey::Produce,
+            Stalled::Fetch => key == ApiKey::Fetch,
+        };
+        let since = now() - start - period.from;
+        let left = period.length - since % period.every;
+        now() + if applies && since >= 0.0 { left.max(0.0) } else { 0.0 }
+    }
+}

@@ -1,0 +1,131 @@
+//! A property test of loadgen's figures and verdicts.
+//!
+//! loadgen runs unchanged in the simulator, against a stub cluster. The stub's ledger has the time
+//! of every step of every record, and the oracle computes from it what loadgen must report.
+
+mod coordinator;
+mod experiments;
+mod lag;
+mod ledger;
+mod link;
+mod oracle;
+mod scenario;
+mod stub;
+mod verdict;
+mod world;
+
+use oracle::{Oracle, Report};
+use scenario::{Cluster, Period, Scenario, Stalled};
+use serde_json::Value;
+use world::{server, simulate};
+
+const SEEDS: u64 = 40;
+
+/// Performs one run, and returns its result and its comparison with the ledger.
+fn run(seed: u64, scenario: &Scenario) -> (Value, Report) {
+    let mut command =
+        format!("--bootstrap-server {} --rate {} --assert rate>=0%", server(0), scenario.rate);
+    if scenario.consumers > 0 {
+        command += " --assert lag.max<1G --assert lag.time.max<1h";
+    }
+    let mut ended = simulate(seed, &command, scenario, std::slice::from_ref(&scenario.cluster));
+    let (result, ledger) = ended.runs.remove(0);
+    let report = Oracle::new(scenario, &ledger, &result).compare();
+    (result, report)
+}
+
+/// Performs one run and requires every figure to be right.
+fn check(seed: u64, scenario: &Scenario) -> (Value, Report) {
+    let (result, mut report) = run(seed, scenario);
+    // A setting of loadgen was the limit only if a higher one raises the rate.
+    if ["in_flight_requests", "buffer_memory"].iter().any(|limit| result["own_limit"] == *limit) {
+        let rate = |result: &Value| result["throughput"]["acknowledged_per_s"].as_f64().unwrap();
+        let with_window = |max_in_flight| {
+            rate(&run(seed, &Scenario { max_in_flight, buffer_memory: None, ..scenario.clone() }).0)
+        };
+        let (narrow, wide) = (rate(&result), with_window(scenario.max_in_flight * 2));
+        if wide < narrow * 1.005 {
+            let limit = &result["own_limit"];
+            report.mismatches.push(format!(
+                "own_limit is {limit}, but without it the rate is {wide}, not above {narrow}"
+            ));
+        }
+    }
+    report.assert_right(scenario, &result);
+    (result, report)
+}
+
+impl Report {
+    fn assert_right(&self, scenario: &Scenario, result: &Value) {
+        let shown: Vec<_> =
+            self.mismatches.iter().filter(|one| !one.starts_with("series")).take(30).collect();
+        let series: Vec<_> =
+            self.mismatches.iter().filter(|one| one.starts_with("series")).take(6).collect();
+        assert!(
+            self.mismatches.is_empty(),
+            "{shown:#?}\n{series:#?}\n{scenario:?}\n{}",
+            result["invalid"]
+        );
+    }
+}
+
+#[test]
+fn figures_and_verdicts_match_the_ledger_of_a_simulated_cluster() {
+    let add = |all: &mut Report, one: &Report| all.checked.extend(one.checked.iter().cloned());
+    let one = |seed| check(seed, &Scenario::of_seed(seed)).1;
+    let (all, is_complete) = testkit::seeds::run_seeds("loadgen", SEEDS, one, add);
+    if is_complete {
+        println!("{:?}", all.checked);
+    }
+}
+
+fn with(cluster: Cluster) -> Scenario {
+    Scenario { cluster, ..Scenario::plain() }
+}
+
+fn plain_cluster() -> Cluster {
+    Scenario::plain().cluster
+}
+
+#[test]
+fn an_outage_until_after_the_measurement_is_an_overload() {
+    let stall = Some((Stalled::All, Period::once(0.5, 4.5)));
+    let (result, _) = check(1, &with(Cluster { stall, ..plain_cluster() }));
+    assert_eq!(result["outcome"], "overloaded");
+}
+
+#[test]
+fn lag_does_not_depend_on_the_number_of_topics() {
+    check(1, &Scenario { topics: 40, ..with(Cluster { round_trip: 0.04, ..plain_cluster() }) });
+}
+
+#[test]
+fn lag_time_is_the_age_of_the_oldest_unprocessed_record() {
+    let quiet = Scenario { rate: 40.0, partitions: 100, linger: 0.001, ..Scenario::plain() };
+    check(1, &Scenario { groups: 2, late_after: Some(5.0), ..quiet });
+}
+
+#[test]
+fn lag_of_a_slow_consumer_counts_what_it_has_fetched_but_not_processed() {
+    let (result, _) = check(1, &Scenario { processing: 0.0125, ..Scenario::plain() });
+    assert_eq!(result["outcome"], "passed", "the run asked for a slow consumer");
+}
+
+#[test]
+fn a_full_link_is_an_overload_and_a_small_window_is_a_limit_of_loadgen() {
+    let cluster = Cluster { round_trip: 0.1, produce_bandwidth: Some(50_000.0), ..plain_cluster() };
+    let other_flags = "--batch-size 1700".to_owned();
+    let full = Scenario {
+        rate: 600.0,
+        consumers: 0,
+        warmup: 1.0,
+        linger: 0.001,
+        other_flags,
+        ..with(cluster)
+    };
+    assert_eq!(check(1, &full).0["outcome"], "overloaded");
+    assert_eq!(
+        check(1, &Scenario { max_in_flight: 1, ..full }).0["own_limit"],
+        "in_flight_requests"
+    );
+}

@@ -1,0 +1,412 @@
+//! A stub cluster that keeps its logs in memory and enters everything that it does in a ledger.
+
+use super::coordinator::Group;
+use super::ledger::{Assignment, Commit, JITTER, Ledger, Record};
+use super::link::{Peer, Pipe, nanos, now};
+use super::scenario::{BatchFault, Cluster};
+use model::{ErrorCode, Offset, RecordBatch, TopicRef};
+use runtime::notify::Notify;
+use runtime::timer;
+use std::cell::{Cell, RefCell, RefMut};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use wire::fetch::{self, FetchHead, FetchRequest, FetchResult};
+use wire::leaders::LeaderHints;
+use wire::messages::*;
+use wire::primitives::Reader;
+use wire::produce::{self, ProduceRequest, ProduceResult};
+use wire::{ApiKey, api_key::APIS};
+
+/// A stored batch, with the ledger's indexes of its records.
+struct Batch {
+    base_offset: i64,
+    bytes: Vec<u8>,
+    records: Vec<usize>,
+}
+
+/// The state of one run.
+#[derive(Default)]
+struct Run {
+    start: Option<f64>,
+    logs: BTreeMap<usize, Vec<Batch>>,
+    groups: BTreeMap<usize, Rc<Group>>,
+    has_rebalanced: bool,
+    received_batches: u64,
+}
+
+pub(super) struct Stub {
+    pub(super) cluster: Cluster,
+    host: IpAddr,
+    partitions: usize,
+    pub(super) up: Pipe,
+    down: Pipe,
+    /// One ledger for each run, the current one last.
+    pub(super) ledgers: RefCell<Vec<Ledger>>,
+    run: RefCell<Run>,
+    appended: Notify,
+    /// The earliest time at which the next assignment may begin.
+    next_assignment: Cell<f64>,
+}
+
+/// The number at the end of the name of a topic or group, or 0 for a run's only topic.
+fn number_in(name: &str) -> usize {
+    name.split('-').nth(2).map_or(0, |number| number.parse().unwrap())
+}
+
+impl Stub {
+    pub(super) fn new(host: IpAddr, cluster: Cluster, partitions: usize) -> Rc<Self> {
+        Rc::new(Self {
+            cluster,
+            host,
+            partitions,
+            up: Pipe::default(),
+            down: Pipe::default(),
+            ledgers: RefCell::new(vec![Ledger::default()]),
+            run: RefCell::default(),
+            appended: Notify::default(),
+            next_assignment: Cell::new(0.0),
+        })
+    }
+
+    pub(super) fn address(&self, broker: usize) -> SocketAddr {
+        (self.host, 9092 + broker as u16).into()
+    }
+
+    pub(super) fn ledger(&self) -> RefMut<'_, Ledger> {
+        RefMut::map(self.ledgers.borrow_mut(), |all| all.last_mut().unwrap())
+    }
+
+    /// The scheduled time of the first record that arrived in the current run.
+    pub(super) fn start(&self) -> Option<f64> {
+        self.run.borrow().start
+    }
+
+    fn index_of(&self, topic: &str, partition: i32) -> usize {
+        number_in(topic) * self.partitions + partition as usize
+    }
+
+    fn group(&self, id: &str) -> Rc<Group> {
+        Rc::clone(self.run.borrow_mut().groups.entry(number_in(id)).or_default())
+    }
+
+    fn end_offset(&self, partition: usize) -> i64 {
+        let run = self.run.borrow();
+        let last = run.logs.get(&partition).and_then(|log| log.last());
+        last.map_or(0, |batch| batch.base_offset + batch.records.len() as i64)
+    }
+
+    /// When a small response that is ready now reaches loadgen.
+    fn arrival(&self) -> f64 {
+        now() + self.cluster.round_trip / 2.0
+    }
+
+    /// Appends the response to `out`, and returns when it reaches loadgen.
+    pub(super) async fn respond(
+        &self,
+        (key, version, mut body): (ApiKey, i16, Reader<'_>),
+        peer: &Peer,
+        out: &mut Vec<u8>,
+    ) -> Option<f64> {
+        macro_rules! request {
+            () => {
+                Message::decode(&mut body, version).unwrap()
+            };
+        }
+        if matches!(key, ApiKey::ApiVersions | ApiKey::InitProducerId) && self.start().is_none() {
+            timer::sleep_until(nanos(now() + self.cluster.startup_delay)).await;
+        }
+        match key {
+            ApiKey::Produce => return self.produce(body, version, peer, out),
+            ApiKey::Fetch => return Some(self.fetch(body, version, peer, out).await),
+            ApiKey::ApiVersions => api_versions().encode(out, version),
+            ApiKey::Metadata => self.metadata(request!()).encode(out, version),
+            ApiKey::DescribeConfigs => DescribeConfigsResponse::default().encode(out, version),
+            ApiKey::InitProducerId => {
+                InitProducerIdResponse { producer_id: 7, producer_epoch: 0, ..Default::default() }
+                    .encode(out, version);
+            }
+            ApiKey::FindCoordinator => {
+                let (host, port) = (self.host.to_string(), 9092);
+                FindCoordinatorResponse { host, port, ..Default::default() }.encode(out, version);
+            }
+            ApiKey::ListOffsets => self.list_offsets(request!()).encode(out, version),
+            ApiKey::JoinGroup => {
+                let request: JoinGroupRequest = request!();
+                self.group(&request.group_id).join(request).await.encode(out, version);
+            }
+            ApiKey::SyncGroup => {
+                let request: SyncGroupRequest = request!();
+                self.group(&request.group_id).sync(request).await.encode(out, version);
+            }
+            ApiKey::Heartbeat => self.heartbeat(request!()).encode(out, version),
+            ApiKey::LeaveGroup => {
+                let request: LeaveGroupRequest = request!();
+                self.group(&request.group_id).leave(&request.members[0].member_id);
+                LeaveGroupResponse::default().encode(out, version);
+            }
+            ApiKey::OffsetCommit => self.commit(request!(), peer).encode(out, version),
+            ApiKey::OffsetFetch => {
+                self.fetch_offsets(request!()).await.encode(out, version);
+                return Some(now());
+            }
+            other => panic!("the stub does not implement {other:?}"),
+        }
+        Some(self.arrival())
+    }
+
+    /// Every topic exists. The first topic of another run starts a new ledger.
+    fn metadata(&self, request: MetadataRequest) -> MetadataResponse {
+        let names = request.topics.unwrap_or_default().into_iter().filter_map(|topic| topic.name);
+        let topic = |name: String| {
+            let run = name.split('-').nth(1).unwrap().to_owned();
+            if self.ledger().run != run {
+                self.ledgers.borrow_mut().push(Ledger { run, ..Ledger::default() });
+                self.run.take();
+            }
+            let partition = |partition_index| {
+                let leader_id =
+                    (self.index_of(&name, partition_index) % self.cluster.brokers) as i32;
+                let replica_nodes = vec![leader_id];
+                MetadataPartition {
+                    partition_index,
+                    leader_id,
+                    replica_nodes,
+                    ..Default::default()
+                }
+            };
+            let partitions = (0..self.partitions as i32).map(partition).collect();
+            MetadataTopic { name: Some(name), partitions, ..Default::default() }
+        };
+        let broker = |id: usize| MetadataBroker {
+            node_id: id as i32,
+            host: self.host.to_string(),
+            port: self.address(id).port().into(),
+            rack: None,
+        };
+        let brokers = (0..self.cluster.brokers).map(broker).collect();
+        MetadataResponse { brokers, topics: names.map(topic).collect(), ..Default::default() }
+    }
+
+    fn list_offsets(&self, request: ListOffsetsRequest) -> ListOffsetsResponse {
+        let topic = |ListOffsetsTopic { name, partitions }| {
+            let end = |asked: ListOffsetsPartition| ListOffsetsPartitionResponse {
+                partition_index: asked.partition_index,
+                offset: self.end_offset(self.index_of(&name, asked.partition_index)),
+                ..Default::default()
+            };
+            ListOffsetsTopicResponse { partitions: partitions.into_iter().map(end).collect(), name }
+        };
+        let topics = request.topics.into_iter().map(topic).collect();
+        ListOffsetsResponse { topics, ..Default::default() }
+    }
+
+    fn produce(
+        &self,
+        body: Reader<'_>,
+        version: i16,
+        peer: &Peer,
+        out: &mut Vec<u8>,
+    ) -> Option<f64> {
+        let request = ProduceRequest::read(body, version).unwrap();
+        self.ledger().requests += 1;
+        let results = request.partitions().map(|one| {
+            let TopicRef::Name(topic) = one.topic else { panic!("loadgen names its topics") };
+            self.append(self.index_of(topic, one.partition), one.records.unwrap(), peer)
+        });
+        produce::put_response(out, version, &request, results, LeaderHints::none());
+        self.appended.notify();
+        (request.acks != 0).then(|| self.arrival())
+    }
+
+    fn append(&self, partition: usize, bytes: &[u8], peer: &Peer) -> ProduceResult {
+        let (base_offset, records) =
+            (self.end_offset(partition), self.enter(partition, bytes, peer));
+        let (mut run, mut ledger) = (self.run.borrow_mut(), self.ledger());
+        run.start.get_or_insert(ledger.records[0].scheduled);
+        run.received_batches += 1;
+        let fault = self.cluster.batch_fault.filter(|_| run.received_batches % 11 == 0);
+        for (index, offset) in records.iter().zip(base_offset..) {
+            let record = &mut ledger.records[*index];
+            (record.last_sent, record.answered) = (peer.sent, self.arrival());
+            record.is_rejected = fault.is_some_and(|fault| fault != BatchFault::Lose);
+            record.offset = fault.is_none().then_some(offset);
+        }
+        match fault {
+            Some(BatchFault::Reject) => {
+                return ProduceResult::refused(ErrorCode::InvalidRecord, None);
+            }
+            Some(BatchFault::RejectRetriably) => {
+                ledger.retries += 1;
+                return ProduceResult::refused(ErrorCode::NotEnoughReplicas, None);
+            }
+            Some(BatchFault::Lose) => {}
+            None => {
+                let bytes = [&base_offset.to_be_bytes(), &bytes[8..]].concat();
+                run.logs.entry(partition).or_default().push(Batch { base_offset, bytes, records });
+            }
+        }
+        ProduceResult::appended(Offset(base_offset), Offset(0), -1)
+    }
+
+    /// Enters the records of a batch in the ledger, unless it is a retry. Returns their indexes.
+    fn enter(&self, partition: usize, bytes: &[u8], peer: &Peer) -> Vec<usize> {
+        let (ledger, mut scratch) = (&mut *self.ledger(), Vec::new());
+        let (before, mut first, mut indexes) = (ledger.records.len(), None, Vec::new());
+        for record in RecordBatch::split_first(bytes).unwrap().0.records(&mut scratch).unwrap() {
+            // A value has the producer at byte 12, the sequence number at 16 and the time at 24.
+            let value = record.unwrap().value.unwrap();
+            let number = |at: usize| u64::from_be_bytes(value[at..at + 8].try_into().unwrap());
+            let (key, scheduled) =
+                ((partition, number(8) as u32, number(16)), number(24) as f64 / 1e9);
+            let batch_scheduled = *first.get_or_insert(scheduled);
+            indexes.push(*ledger.known.entry(key).or_insert_with(|| {
+                let (sent, rest) = (peer.sent, Record::default());
+                ledger.records.push(Record { partition, scheduled, batch_scheduled, sent, ..rest });
+                ledger.records.len() - 1
+            }));
+        }
+        if ledger.records.len() > before {
+            ledger.batches += 1;
+            ledger.batch_bytes += bytes.len() as u64;
+        }
+        indexes
+    }
+
+    async fn fetch(&self, body: Reader<'_>, version: i16, peer: &Peer, out: &mut Vec<u8>) -> f64 {
+        let (request, ledger) =
+            (FetchRequest::read(body, version).unwrap(), self.ledgers.borrow().len());
+        let asked = request.partitions().map(|one| {
+            let TopicRef::Name(topic) = one.topic else { panic!("loadgen names its topics") };
+            (
+                self.index_of(topic, one.partition),
+                one.fetch_offset,
+                one.partition_max_bytes as usize,
+            )
+        });
+        let asked: Vec<_> = asked.collect();
+        let has_data =
+            || asked.iter().any(|(at, from, _)| self.end_offset(*at) > *from).then_some(());
+        let deadline = nanos(now() + f64::from(request.max_wait_ms) / 1e3);
+        timer::before(Some(deadline), self.appended.until(has_data)).await;
+        let (run, mut parts, mut records) = (self.run.borrow(), Vec::new(), Vec::new());
+        for (partition, from, bytes_max) in &asked {
+            let (log, mut bytes) = (run.logs.get(partition).map_or(&[][..], |log| log), Vec::new());
+            let read = |batch: &Batch| batch.base_offset + batch.records.len() as i64 <= *from;
+            for batch in &log[log.partition_point(read)..] {
+                if !bytes.is_empty() && bytes.len() + batch.bytes.len() > *bytes_max {
+                    break;
+                }
+                bytes.extend_from_slice(&batch.bytes);
+                records
+                    .extend(batch.records.iter().skip((from - batch.base_offset).max(0) as usize));
+            }
+            parts.push(bytes);
+        }
+        let result = |part: &Vec<u8>| FetchResult {
+            records_bytes: part.len() as _,
+            ..FetchResult::refused(ErrorCode::None)
+        };
+        let (head, mut marks) =
+            (FetchHead { error: ErrorCode::None, session_id: 0, included: None }, Vec::new());
+        let (results, hints) = (parts.iter().map(result), LeaderHints::none());
+        fetch::put_response(
+            out,
+            version,
+            &request,
+            head,
+            results,
+            |_| &[],
+            hints,
+            |at| marks.push(at),
+        );
+        for (at, part) in marks.into_iter().zip(parts).rev() {
+            let rest = out.split_off(at);
+            out.extend_from_slice(&[part, rest].concat());
+        }
+        let left = self.down.carry(out.len(), self.cluster.fetch_bandwidth);
+        let arrival = left + self.cluster.round_trip / 2.0;
+        let ledger = &mut self.ledgers.borrow_mut()[ledger - 1];
+        ledger.assignments[peer.assignment.unwrap()].responses.push((arrival, records));
+        arrival
+    }
+
+    fn heartbeat(&self, request: HeartbeatRequest) -> HeartbeatResponse {
+        let due = self
+            .cluster
+            .rebalance_at
+            .zip(self.start())
+            .is_some_and(|(at, start)| now() > start + at);
+        if due && !std::mem::replace(&mut self.run.borrow_mut().has_rebalanced, true) {
+            self.run.borrow().groups.values().for_each(|group| group.rebalance());
+        }
+        let error_code = self.group(&request.group_id).heartbeat(request.generation_id);
+        HeartbeatResponse { error_code, ..Default::default() }
+    }
+
+    fn commit(&self, request: OffsetCommitRequest, peer: &Peer) -> OffsetCommitResponse {
+        let (group, sent, answered) = (number_in(&request.group_id), peer.sent, self.arrival());
+        for topic in &request.topics {
+            for one in &topic.partitions {
+                let partition = self.index_of(&topic.name, one.partition_index);
+                let offset = one.committed_offset;
+                self.group(&request.group_id).offsets.borrow_mut().insert(partition, offset);
+                self.ledger().commits.push(Commit { group, partition, offset, sent, answered });
+            }
+        }
+        OffsetCommitResponse::default()
+    }
+
+    /// Returns at the time at which the response reaches loadgen. A member's request begins an
+    /// assignment. Assignments begin one at a time and while loadgen runs, so that each new
+    /// connection belongs to the last one.
+    async fn fetch_offsets(&self, request: OffsetFetchRequest) -> OffsetFetchResponse {
+        timer::sleep_until(nanos(self.arrival())).await;
+        while request.topics.is_some() && now() < self.assignment_time() {
+            timer::sleep_until(nanos(self.assignment_time() + 1e-6)).await;
+        }
+        if request.topics.is_some() {
+            self.next_assignment.set(now() + JITTER);
+            let group = number_in(&request.group_id);
+            self.ledger().assignments.push(Assignment { group, responses: Vec::new() });
+        }
+        let (group, run) = (self.group(&request.group_id), self.ledger().run.clone());
+        let topic = |(index, offset): (&usize, &i64)| {
+            let partition = OffsetFetchPartitionResponse {
+                partition_index: (index % self.partitions) as i32,
+                committed_offset: Some(*offset),
+                ..Default::default()
+            };
+            // The name of a run's only topic has no number.
+            let names =
+                [format!("loadgen-{run}-{}", index / self.partitions), format!("loadgen-{run}")];
+            let of = |name| OffsetFetchTopicResponse {
+                name,
+                partitions: vec![partition.clone()],
+                ..Default::default()
+            };
+            names.map(of)
+        };
+        let topics = group.offsets.borrow().iter().flat_map(topic).collect();
+        OffsetFetchResponse { topics, ..Default::default() }
+    }
+
+    fn assignment_time(&self) -> f64 {
+        let pause_end = self.ledger().pauses.last().map_or(0.0, |(_, to)| to + JITTER);
+        self.next_assignment.get().max(pause_end)
+    }
+}
+
+/// The stub uses the versions that name one group or coordinator per request.
+fn api_versions() -> ApiVersionsResponse {
+    let range = |api: &wire::api_key::Api| ApiVersion {
+        api_key: api.key as i16,
+        min_version: api.version_min,
+        max_version: match api.key {
+            ApiKey::OffsetFetch => 7,
+            ApiKey::FindCoordinator => 3,
+            _ => api.version_max,
+        },
+    };
+    ApiVersionsResponse { api_keys: APIS.iter().map(range).collect(), ..Default::default() }
+}
