@@ -100,9 +100,16 @@ fn size(text: &str) -> Option<i64> {
     i64::try_from(sum_of_terms(text, &SIZE_UNITS)?).ok()
 }
 
-/// A point in time, as milliseconds since the Unix epoch.
+/// A point in time, as milliseconds since the Unix epoch. A plain number always means milliseconds,
+/// and causes a warning if it looks like seconds or a date.
 pub(super) fn time(text: &str) -> Result<i64, String> {
-    point_in_time(text, clock::unix_ms())
+    point_in_time(text, clock::unix_ms()).or_else(|why| {
+        let Ok(ms) = text.trim().parse() else { return Err(why) };
+        crate::view::warn(&format!(
+            "{ms} has no unit and means milliseconds since 1970, but {why}, or as @SECONDS"
+        ));
+        Ok(ms)
+    })
 }
 
 /// Prints the time that a flag was understood as, on standard error.
@@ -154,6 +161,9 @@ mod tests {
         assert_eq!(time("2023-11-14T22:13:20Z"), Ok(1_700_000_000_000));
         assert_eq!(time("2023-11-14T23:43:20+01:30"), Ok(1_700_000_000_000));
         assert_eq!(time("2023-11-14T22:13:20.5"), Ok(1_700_000_000_500));
+        for plain in [1_700_000_000, 20_260_131, 2026, 1_700_000_000_000_000] {
+            assert_eq!(time(&plain.to_string()), Ok(plain));
+        }
         assert_eq!(time("1970-01-02"), Ok(86_400_000));
         assert!(time("1h").unwrap() <= clock::unix_ms() - 3_600_000);
         for wrong in

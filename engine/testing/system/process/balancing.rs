@@ -3,7 +3,7 @@
 
 use crate::cluster_health::health;
 use crate::common::BrokerExt;
-use crate::produce_consume::{Running, failure, rows, text};
+use crate::produce_consume::{Running, rows, text};
 use crate::three_nodes::three_nodes;
 use serde_json::{Value, json};
 use testkit::eventually;
@@ -67,10 +67,11 @@ fn internal_topics_lose_replicas_only_on_request_and_a_watcher_drains_a_cordoned
     };
     text(at, "cluster balance --replication-factor 2 --execute", "");
     assert_eq!((factors("t"), factors("__consumer_offsets")), (vec![2], vec![3; 3]));
-    assert!(
-        failure(at, "cluster balance --replication-factor 2 --without 3", "")
-            .contains("--lower-internal")
-    );
+    // Two brokers cannot hold three replicas, so this plan lowers the internal topics as well.
+    let drain =
+        Running::start(at, "cluster balance --replication-factor 2 --without 3").finish(b"");
+    let warning = String::from_utf8_lossy(&drain.stderr);
+    assert!(drain.status.success() && warning.contains("--lower-internal"), "{warning}");
     text(at, "cluster balance --replication-factor 2 --lower-internal --execute", "");
     assert_eq!(factors("__consumer_offsets"), [2; 3]);
     let _watcher = Running::start(at, "cluster balance --watch --interval 1s");

@@ -58,9 +58,10 @@ async fn observe(
 }
 
 /// Applies `--replication-factor`, and checks that `brokers` are enough for every partition.
+/// Internal topics keep a higher factor if the brokers are enough for it.
 fn set_factors(
     model: &mut balancer::Cluster,
-    factor: Factor,
+    mut factor: Factor,
     brokers: usize,
 ) -> Result<(), String> {
     let too_few = |factor| format!("replication factor {factor} exceeds the {brokers} brokers");
@@ -70,6 +71,20 @@ fn set_factors(
         _ => {}
     }
     let mut kept = BTreeSet::new();
+    let cannot_stay = |one: &balancer::Partition| {
+        one.topic.starts_with("__")
+            && one.mobility != Mobility::Pinned
+            && one.replication_factor > brokers
+    };
+    if let Some(new) = factor.replication_factor.filter(|_| !factor.lower_internal)
+        && model.partitions.iter().any(cannot_stay)
+    {
+        factor.lower_internal = true;
+        warn(&format!(
+            "the plan also lowers the replication factor of internal topics to {new}, because only \
+             {brokers} brokers remain; add --lower-internal to say so"
+        ));
+    }
     for one in model.partitions.iter_mut().filter(|one| one.mobility != Mobility::Pinned) {
         let new = factor.replication_factor.unwrap_or(one.replication_factor);
         let is_kept =
@@ -80,9 +95,8 @@ fn set_factors(
             one.replication_factor = new;
         }
         if one.replication_factor > brokers {
-            let flags = if one.topic.starts_with("__") { " and --lower-internal" } else { "" };
             return Err(format!(
-                "{}: {}; list more brokers, or lower it with --replication-factor{flags}",
+                "{}: {}; list more brokers, or lower it with --replication-factor",
                 one.topic,
                 too_few(one.replication_factor)
             ));
