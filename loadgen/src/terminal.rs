@@ -3,6 +3,11 @@
 
 use model::text::printable;
 use std::io::Write as _;
+use std::sync::{Mutex, PoisonError};
+
+/// The size of a standard terminal. One of its 24 rows is left for the shell's prompt.
+pub(crate) const COLUMNS: usize = 80;
+pub(crate) const ROWS: usize = 23;
 
 /// Writes one line to standard error, with control characters escaped.
 macro_rules! status {
@@ -14,6 +19,15 @@ pub(crate) use status;
 
 pub(crate) fn print_status(line: &str) {
     let _ = writeln!(std::io::stderr(), "{}", printable(line));
+}
+
+/// Writes a warning to standard error unless it was already written. An experiment parses the same
+/// options again for each of its runs.
+pub(crate) fn warn_once(warning: &str) {
+    static WRITTEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if WRITTEN.lock().unwrap_or_else(PoisonError::into_inner).insert(warning.to_owned()) {
+        print_status(&format!("loadgen: warning: {warning}"));
+    }
 }
 
 /// Writes one line to standard output, with control characters escaped.

@@ -8,6 +8,7 @@ pub(crate) mod recording;
 pub(crate) mod schedule;
 pub(crate) mod sizes;
 
+use crate::terminal::warn_once;
 use runtime::random::Random;
 use std::str::FromStr;
 use std::time::Duration;
@@ -103,11 +104,19 @@ fn scaled(text: &str) -> Option<f64> {
     Some(digits.parse::<f64>().ok()? * by)
 }
 
-/// Refuses a number other than 0 without a unit, for a time that is rarely meant in seconds.
-pub(crate) fn require_unit(text: &str, examples: &str) -> Result<(), String> {
-    match number(text).filter(|_| text.ends_with(|last: char| last.is_ascii_digit())) {
-        Some(bare) if bare > 0.0 => Err(format!("{text} has no unit; write {examples}")),
-        _ => Ok(()),
+/// Whether the text is a number above 0 without a unit.
+pub(crate) fn lacks_unit(text: &str) -> bool {
+    text.parse::<f64>().is_ok_and(|number| number > 0.0)
+}
+
+/// Warns that a time without a unit means seconds, for a `setting` that is rarely meant in seconds.
+/// `likely` is the unit that the user may have had in mind.
+pub(crate) fn warn_without_unit(setting: &str, text: &str, likely: &str) {
+    if lacks_unit(text) {
+        warn_once(&format!(
+            "{setting}: {text} has no unit and means seconds; write {text}s, or {text}{likely} if \
+             you meant that"
+        ));
     }
 }
 

@@ -6,7 +6,7 @@ use crate::load::payload::PayloadKind;
 use crate::load::recording::Recording;
 use crate::load::schedule::{Arrivals, Plan, Profile};
 use crate::load::sizes::Sizes;
-use crate::load::{Rate, Warmup, number, require_unit, seconds};
+use crate::load::{Rate, Warmup, number, seconds, warn_without_unit};
 use crate::options::client_security;
 use crate::options::faults::{self, Fault};
 use crate::options::io;
@@ -808,11 +808,10 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// Parses a duration that may also be in microseconds.
 fn parse_delay(text: &str) -> Result<Duration, String> {
-    require_unit(text, &format!("{text}us, {text}ms or {text}s"))?;
     let micros = text.strip_suffix("us").and_then(|digits| digits.parse::<f64>().ok());
     match micros {
         Some(micros) if (0.0..=1e9).contains(&micros) => Ok(Duration::from_secs_f64(micros / 1e6)),
-        _ => parse_duration(text),
+        _ => parse_duration(text).inspect(|_| warn_without_unit("--consumer-delay", text, "ms")),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Parses objectives such as `e2e.p99<=25ms` and checks them against a result.
 
-use crate::load::{kept_as_text, number, require_unit, seconds};
+use crate::load::{kept_as_text, number, seconds, warn_without_unit};
 use crate::verdict::result::{LatencyFound, Objective, RunResult};
 use std::str::FromStr;
 
@@ -83,9 +83,6 @@ impl FromStr for Assertion {
                 others.join(", ")
             )
         })?;
-        if unit == Unit::Milliseconds {
-            require_unit(&value, &format!("{value}ms or {value}s"))?;
-        }
         let wanted = match unit {
             Unit::Milliseconds => seconds(&value).ok().map(|seconds| seconds * 1e3),
             Unit::Percent => number(value.strip_suffix('%').unwrap_or(&value)),
@@ -96,6 +93,9 @@ impl FromStr for Assertion {
             Unit::Percent => format!("{value:?}: expected a percentage, such as 99%"),
             Unit::Count => format!("{value:?}: expected a number, such as 0 or 100k"),
         })?;
+        if unit == Unit::Milliseconds {
+            warn_without_unit(&format!("--assert {compact}"), &value, "ms");
+        }
         Ok(Self { text: compact, metric, comparison, wanted })
     }
 }

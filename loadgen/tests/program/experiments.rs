@@ -83,15 +83,29 @@ fn contradictory_flags_are_refused_by_name() {
         ("--without-timing|--assert|e2e.p99<5ms", "--without-timing"),
         ("sweep|--vary|acks=0|--vary|acks=1", "twice"),
         ("mix|--load||--load||--fault|kill@1s", "--fault"),
-        ("--assert|e2e.p99<=25", "25ms or 25s"),
-        ("--consumer-delay|5", "--consumer-delay"),
-        ("plan|--retention|7", "7d, 7h or 7s"),
-        ("plan|--objective|25", "--objective"),
+        ("plan|--store-latency|600", "600ms or 600s"),
         ("durability|--enable-idempotence", "--acks"),
     ] {
         let (code, text) = dry_run(line, &dir);
         assert!(code == Some(1) && text.contains(named), "{line}: {code:?} {text}");
     }
+}
+
+#[test]
+fn time_without_a_unit_means_seconds_and_causes_one_warning() {
+    let dir = directory_with_inputs();
+    std::fs::write(dir.path().join("old.toml"), "consumer-delay = 7").unwrap();
+    for line in [
+        "sweep|--vary|acks=1,all|--assert|e2e.p99<=7",
+        "--scenario|old.toml",
+        "plan|--retention|7",
+        "plan|--objective|7",
+    ] {
+        let (code, text) = dry_run(line, &dir);
+        let warnings = text.matches("7 has no unit and means seconds; write 7s").count();
+        assert_eq!((code, warnings), (Some(0), 1), "{line}: {text}");
+    }
+    assert!(dry_run("--consumer-delay|5", &dir).1.contains("--consumer-delay=5000000us"));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::estimate::{Estimate, TargetRate};
 use super::instances::Catalogue;
 use super::measured::Fleet;
-use crate::load::{number, require_unit, seconds};
+use crate::load::{lacks_unit, number, seconds, warn_without_unit};
 use crate::options::args::Args;
 use std::path::PathBuf;
 
@@ -40,7 +40,7 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), help_heading = "Target")]
     pub(super) target_partitions: Option<u32>,
     /// Retention time, such as 7d or 24h
-    #[arg(long, default_value = "7d", value_parser = duration_s, help_heading = "Target")]
+    #[arg(long, default_value = "7d", value_parser = duration_of("--retention", "d"), help_heading = "Target")]
     pub(super) retention: f64,
     /// Replication factor of the planned cluster
     #[arg(long = "copies", default_value_t = 3.0, value_parser = at_least_one, help_heading = "Target")]
@@ -59,7 +59,7 @@ pub(crate) struct PlanArgs {
     pub(super) has_local_producers: bool,
     /// Time for one upload to the object store and one download from it at p99, which decides
     /// whether replication through the bucket meets the objective [assumed: 600ms]
-    #[arg(long, value_name = "TIME", value_parser = duration_s, help_heading = "Target")]
+    #[arg(long, value_name = "TIME", value_parser = store_latency, help_heading = "Target")]
     pub(super) store_latency: Option<f64>,
     /// Growth per month, in percent
     #[arg(long, default_value_t = 0.0, value_parser = growth, allow_negative_numbers = true, help_heading = "Target")]
@@ -87,11 +87,11 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "LABELS", requires = "prometheus", help_heading = "Production")]
     pub(super) prometheus_selector: Option<String>,
     /// Time range to query, such as 7d or 24h
-    #[arg(long, default_value = "7d", value_parser = duration_s, value_name = "TIME")]
+    #[arg(long, default_value = "7d", value_parser = duration_of("--prometheus-window", "d"), value_name = "TIME")]
     #[arg(requires = "prometheus", help_heading = "Production")]
     pub(super) prometheus_window: f64,
     /// Time limit of each Prometheus query
-    #[arg(long, default_value = "60s", value_parser = timeout_s, value_name = "TIME")]
+    #[arg(long, default_value = "60s", value_parser = duration_s, value_name = "TIME")]
     #[arg(requires = "prometheus", help_heading = "Production")]
     pub(super) prometheus_timeout: f64,
     /// Scale the CPU model to the CPU usage in production. The plan then applies to that cluster's
@@ -166,10 +166,10 @@ pub(crate) struct PlanArgs {
 pub(super) struct TieringArgs {
     /// Also size and price the cluster with tiered storage, where records stay on the brokers'
     /// disks for this time, such as 1h
-    #[arg(long, value_name = "TIME", value_parser = duration_s, help_heading = "Tiered storage")]
+    #[arg(long, value_name = "TIME", value_parser = duration_of("--local-retention", "h"), help_heading = "Tiered storage")]
     pub(super) local_retention: Option<f64>,
     /// Length of an outage of the object store that the disks must absorb
-    #[arg(long, default_value = "2h", value_name = "TIME", value_parser = duration_s)]
+    #[arg(long, default_value = "2h", value_name = "TIME", value_parser = duration_of("--store-outage", "h"))]
     #[arg(requires = "local_retention", help_heading = "Tiered storage")]
     pub(super) store_outage: f64,
     /// The topics' segment.bytes. Brokers delete only whole segments from their disks
@@ -181,7 +181,7 @@ pub(super) struct TieringArgs {
     #[arg(requires = "local_retention", help_heading = "Tiered storage")]
     pub(super) object_size: f64,
     /// Longest time between two uploads of a partition (weir.remote.upload.interval.ms)
-    #[arg(long, default_value = "1h", value_name = "TIME", value_parser = duration_s)]
+    #[arg(long, default_value = "1h", value_name = "TIME", value_parser = duration_of("--upload-interval", "h"))]
     #[arg(requires = "local_retention", help_heading = "Tiered storage")]
     pub(super) upload_interval: f64,
     /// Fraction of the consumed bytes that brokers read from the object store
@@ -353,18 +353,30 @@ fn peak_factor(text: &str) -> Result<Estimate, String> {
 
 fn objective(text: &str) -> Result<String, String> {
     let text = text.replace(' ', "");
-    require_unit(&text, &format!("{text}ms or {text}s"))?;
-    seconds(&text).map(|_| text.clone())
+    seconds(&text)?;
+    warn_without_unit("--objective", &text, "ms");
+    Ok(if lacks_unit(&text) { text + "s" } else { text })
 }
 
-fn timeout_s(text: &str) -> Result<f64, String> {
-    duration_s(&if text.parse::<f64>().is_ok() { format!("{text}s") } else { text.to_owned() })
+/// Requires a unit, because no release gave a plain number a meaning here.
+fn store_latency(text: &str) -> Result<f64, String> {
+    if lacks_unit(text) {
+        return Err(format!("{text} has no unit; write {text}ms or {text}s"));
+    }
+    duration_s(text)
 }
 
-/// Parses a duration with a unit, such as `7d` or `24h`, into seconds. It accepts days, and more
-/// seconds than a run can last, because retention can be years.
+/// The parser of a flag whose time is more `likely` to be meant in another unit than seconds.
+fn duration_of(
+    flag: &'static str,
+    likely: &'static str,
+) -> impl Fn(&str) -> Result<f64, String> + Clone {
+    move |text| duration_s(text).inspect(|_| warn_without_unit(flag, text, likely))
+}
+
+/// Parses a duration such as `7d` or `24h` into seconds. It accepts days, and more seconds than a
+/// run can last, because retention can be years.
 fn duration_s(text: &str) -> Result<f64, String> {
-    require_unit(text, &format!("{text}d, {text}h or {text}s"))?;
     let in_unit = |unit, factor: f64| Some(number(text.strip_suffix(unit)?)? * factor);
     let found = in_unit('d', 86_400.0).or_else(|| in_unit('h', 3600.0));
     let found = found.or_else(|| in_unit('s', 1.0)).or_else(|| seconds(text).ok());
