@@ -7,7 +7,7 @@ use crate::tools::python;
 use std::path::Path;
 
 /// The commit of every release, oldest first.
-pub(crate) const RELEASES: [&str; 3] = ["7b6f476", "919a7f9", "e4b4a877"];
+pub(crate) const RELEASES: [&str; 4] = ["7b6f476", "919a7f9", "e4b4a877", "d3aeaa57"];
 const PROGRAMS: [&str; 2] = ["weir", "loadgen"];
 
 /// Tests the operating procedures of `docs/operations` on real processes. Only the scenarios whose

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from dataset import Dataset
 from nodes import TOP, WEIR, until
+from procedures import three_with_data
 
 INPUTS = Path(__file__).with_name("released_inputs")
 LOADGEN = Path(WEIR).with_name("loadgen")
@@ -83,6 +84,16 @@ def weir_lines(release, site):
     accepted = [new for old, new in zip(*runs, strict=True) if old.returncode == 0]
     refusals = [(shlex.join(new.args[1:]), new.stderr) for new in accepted if new.returncode]
     assert_no_break(refusals, len(accepted), 25)
+
+
+def weir_cluster_lines(release, site):
+    """The release's commands and this version's plan changes to the same cluster."""
+    three_with_data(site)
+    commands = [shlex.split(line) for line in lines("weir_cluster_commands.txt")]
+    old = str(release / "weir")
+    accepted = [site.run(*one) for one in commands if site.run(*one, program=old).returncode == 0]
+    refusals = [(shlex.join(new.args[1:]), new.stderr) for new in accepted if new.returncode]
+    assert_no_break(refusals, len(accepted), len(commands))
 
 
 def settings_files(release, site):

@@ -18,6 +18,7 @@ from runner import main
 RELEASES = Path(os.environ.get("RELEASES", TOP / "target/releases"))
 LOADGEN = str(Path(WEIR).with_name("loadgen"))
 FIRST, WITH_CLUSTERS, WITH_HANDOVERS = "7b6f476", "919a7f9", "e4b4a877"
+WITH_BALANCER = "d3aeaa57"
 AUTHORIZER = ["--authorizer.class.name", "StandardAuthorizer", "--super.users", "User:ANONYMOUS"]
 
 
@@ -152,13 +153,16 @@ def write_fixture(release, site):
 
 
 SCENARIOS = {"stranded_offsets": stranded_offsets_return}
-for commit in (WITH_CLUSTERS, WITH_HANDOVERS):
+for commit in (WITH_CLUSTERS, WITH_HANDOVERS, WITH_BALANCER):
     SCENARIOS[f"rolling_upgrade_{commit}"] = partial(rolling_upgrade, commit)
     for role in ("standalone", "member"):
         SCENARIOS[f"rollback_of_{role}_to_{commit}"] = partial(
-            rollback, RELEASES / commit, role, commit == WITH_HANDOVERS
+            rollback, RELEASES / commit, role, commit != WITH_CLUSTERS
         )
-for commit in (FIRST, WITH_CLUSTERS, WITH_HANDOVERS):
+SCENARIOS[f"weir_cluster_lines_of_{WITH_HANDOVERS}"] = partial(
+    released_inputs.weir_cluster_lines, RELEASES / WITH_HANDOVERS
+)
+for commit in (FIRST, WITH_CLUSTERS, WITH_HANDOVERS, WITH_BALANCER):
     for replay in released_inputs.REPLAYS:
         SCENARIOS[f"{replay.__name__}_of_{commit}"] = partial(replay, RELEASES / commit)
     SCENARIOS[f"stopped_{commit}"] = partial(standalone, commit, "stop")
