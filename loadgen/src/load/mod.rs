@@ -5,6 +5,7 @@ pub(crate) mod envelope;
 pub(crate) mod keys;
 pub(crate) mod payload;
 pub(crate) mod recording;
+mod recording_csv;
 pub(crate) mod schedule;
 pub(crate) mod sizes;
 

@@ -2,24 +2,12 @@
 //! recording does not contain the keys or values themselves.
 
 use super::kept_as_text;
+pub(crate) use super::recording_csv::Recorded;
+use super::recording_csv::{self, COLUMNS};
 use properties::text_file;
 use std::fmt::Write as _;
 use std::str::FromStr;
 use std::sync::Arc;
-
-/// The CSV header line of a recording.
-const HEAD: &str = "at_ms,key,key_bytes,value_bytes";
-
-/// The recorded properties of one record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Recorded {
-    /// The record's timestamp in milliseconds since the Unix epoch.
-    pub(crate) at_ms: i64,
-    /// The hash and the length of the key.
-    pub(crate) key: Option<(u64, u32)>,
-    /// The size of the value, or `None` for a tombstone.
-    pub(crate) value_bytes: Option<u32>,
-}
 
 /// A parsed recording, sorted by timestamp and never empty. A replay repeats it in a loop.
 #[derive(Clone, Debug)]
@@ -35,7 +23,7 @@ pub(crate) struct Recording {
 
 /// Formats records as the CSV text of a recording.
 pub(crate) fn text_of(records: &[Recorded]) -> String {
-    let mut out = format!("{HEAD}\n");
+    let mut out = COLUMNS.join(",") + "\n";
     for Recorded { at_ms, key, value_bytes } in records {
         let key = key.map_or(",".to_owned(), |(hash, bytes)| format!("{hash:016x},{bytes}"));
         let value = value_bytes.map_or(String::new(), |bytes| bytes.to_string());
@@ -44,45 +32,17 @@ pub(crate) fn text_of(records: &[Recorded]) -> String {
     out
 }
 
-fn recorded(line: &str) -> Option<Recorded> {
-    let [at_ms, hash, key_bytes, value_bytes] = line.split(',').collect::<Vec<_>>()[..] else {
-        return None;
-    };
-    let key = match hash {
-        "" => None,
-        hash => Some((u64::from_str_radix(hash, 16).ok()?, key_bytes.parse().ok()?)),
-    };
-    let value_bytes = match value_bytes {
-        "" => None,
-        bytes => Some(bytes.parse().ok()?),
-    };
-    Some(Recorded { at_ms: at_ms.parse().ok()?, key, value_bytes })
-}
-
 impl Recording {
     fn of(path: &str, text: &str) -> Result<Self, String> {
-        let lines = text.trim_start_matches('\u{feff}').lines().enumerate();
-        let mut lines = lines.filter(|(_, line)| !line.trim().is_empty());
-        if lines.next().map(|(_, line)| line) != Some(HEAD) {
-            return Err(format!(
-                "{path} is not a recording from `loadgen record`: the first line is not {HEAD}"
-            ));
-        }
-        let mut records = Vec::new();
-        for (number, line) in lines {
-            let read = recorded(line);
-            records.push(read.ok_or_else(|| {
-                format!("{path}, line {}: expected {HEAD}, found {line:?}", number + 1)
-            })?);
-        }
+        let mut records = recording_csv::parse(text).map_err(|why| format!("{path}: {why}"))?;
         records.sort_by_key(|record| record.at_ms);
         let Some((first, last)) = records.first().zip(records.last()) else {
             return Err(format!("{path} contains no records"));
         };
-        let (first, span_ms) = (first.at_ms, (last.at_ms - first.at_ms) as f64);
+        let (first, span_ms) = (first.at_ms, last.at_ms.abs_diff(first.at_ms) as f64);
         let mut at_s = Vec::with_capacity(records.len());
         for same in records.chunk_by(|a, b| a.at_ms == b.at_ms) {
-            let from_ms = (same[0].at_ms - first) as f64;
+            let from_ms = same[0].at_ms.abs_diff(first) as f64;
             let within = |at: usize| (from_ms + at as f64 / same.len() as f64) / 1000.0;
             at_s.extend((0..same.len()).map(within));
         }
@@ -156,6 +116,8 @@ kept_as_text!(Recording);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const HEAD: &str = "at_ms,key,key_bytes,value_bytes";
 
     #[test]
     fn recording_is_sorted_by_time_and_replays_in_a_loop() {
