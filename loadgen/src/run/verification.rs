@@ -20,16 +20,33 @@ fn excused(numbers: &SlotNumbers) -> Vec<Span> {
     joined(numbers.failed.iter().chain(&numbers.aborted).copied().collect())
 }
 
-/// Adds a producer's lost records in one partition to `verification`. `group` is the group that
+/// The sequence numbers of lost records, by partition and producer. Every group misses a record
+/// that the log lacks, so the spans of one entry can overlap.
+#[derive(Default)]
+struct Lost(BTreeMap<(usize, u32), Vec<Span>>);
+
+impl Lost {
+    fn add(&mut self, slot: usize, producer: u32, spans: &[Span]) {
+        if !spans.is_empty() {
+            self.0.entry((slot, producer)).or_default().extend(spans);
+        }
+    }
+
+    /// The number of distinct records.
+    fn count(self) -> u64 {
+        self.0.into_values().map(|spans| length(&joined(spans))).sum()
+    }
+}
+
+/// Lists a producer's lost records in one partition in `verification`. `group` is the group that
 /// never received them, or `None` for the final reread.
-fn count_lost(
+fn list_lost(
     found: &Measurements<'_>,
     (group, slot, producer): (Option<usize>, usize, u32),
     spans: &[Span],
     verification: &mut Verification,
 ) {
     let (topic, partition) = found.layout.place(slot);
-    verification.lost += length(spans);
     verification.anomalies.extend(spans.iter().map(|(first, behind)| Anomaly {
         kind: "lost".to_owned(),
         group,
@@ -56,7 +73,8 @@ fn count_missing_on_reread(
             let number = producer.number as u32;
             let gone = kept.missing(slot, number, numbers.sent, &excused(numbers));
             if !gone.is_empty() {
-                count_lost(found, (None, slot, number), &gone, verification);
+                verification.lost += length(&gone);
+                list_lost(found, (None, slot, number), &gone, verification);
                 all.entry(slot).or_default().insert(number, gone);
             }
         }
@@ -109,7 +127,7 @@ pub(super) fn verify(found: &Measurements<'_>, consumed: &mut Consumed) -> Verif
         ..Verification::default()
     };
     let gone = count_missing_on_reread(found, &mut verification);
-    let empty = Seen::default();
+    let (empty, mut lost) = (Seen::default(), Lost::default());
     let (mut by_retry, mut late_by_retry) = (0, 0);
     let groups = if args.consumer_count() == 0 { 0 } else { args.groups as usize };
     for group in 0..groups {
@@ -141,7 +159,8 @@ pub(super) fn verify(found: &Measurements<'_>, consumed: &mut Consumed) -> Verif
                 }
                 let missing = excuse(missing, skipped.entry((group, slot)).or_default());
                 let Some(gone) = gone.get(&slot) else {
-                    count_lost(found, (Some(group), slot, key.2), &missing, &mut verification);
+                    lost.add(slot, key.2, &missing);
+                    list_lost(found, (Some(group), slot, key.2), &missing, &mut verification);
                     continue;
                 };
                 // A truncated log reuses its offsets, and a consumer that is already past them
@@ -151,10 +170,27 @@ pub(super) fn verify(found: &Measurements<'_>, consumed: &mut Consumed) -> Verif
             }
         }
     }
+    verification.lost += lost.count();
     verification.complete &= !matches!(found.reread, Reread::Failed(_));
     verification.repeated_by_retry = by_retry;
     verification.duplicated = consumed.total.duplicates.saturating_sub(by_retry);
     verification.reordered_by_retry = late_by_retry;
     verification.out_of_order = consumed.total.out_of_order.saturating_sub(late_by_retry);
     verification
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn record_that_several_groups_miss_is_lost_once() {
+        let mut lost = Lost::default();
+        (0..3).for_each(|_| lost.add(0, 0, &[(0, 75)]));
+        // One group misses five more, and another partition and another producer lose one each.
+        lost.add(0, 0, &[(70, 80)]);
+        lost.add(1, 0, &[(0, 1)]);
+        lost.add(0, 1, &[(0, 1)]);
+        assert_eq!(lost.count(), 82);
+    }
 }

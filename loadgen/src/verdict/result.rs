@@ -542,8 +542,8 @@ pub(crate) struct Batches {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Verification {
     /// Acknowledged records that were missing in the final reread. For partitions that were
-    /// complete or not reread, this counts records that a group never received, summed over all
-    /// groups.
+    /// complete or not reread, this counts records that a group never received. A record counts
+    /// once, however many groups missed it.
     pub(crate) lost: u64,
     /// Whether all partitions were reread after the run.
     #[serde(default)]
