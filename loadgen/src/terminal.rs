@@ -2,6 +2,8 @@
 //! forge lines or escape sequences. A closed stream is not an error.
 
 use model::text::printable;
+use ratatui::text::Span;
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::sync::{Mutex, PoisonError};
 
@@ -38,4 +40,27 @@ pub(crate) fn print_line(line: &str) {
 /// Writes several lines to standard output. The caller escapes line breaks within names.
 pub(crate) fn print_lines(text: &str) {
     text.lines().for_each(print_line);
+}
+
+/// The columns that a character occupies. A combining character counts as one, to be safe.
+fn width_of(character: char) -> usize {
+    Span::raw(&*character.encode_utf8(&mut [0; 4])).width().max(1)
+}
+
+/// The rows that a printed line occupies in a terminal of `COLUMNS` columns.
+pub(crate) fn rows_of(line: &str) -> usize {
+    let wrap = |(rows, used), width| {
+        if used + width > COLUMNS { (rows + 1, width) } else { (rows, used + width) }
+    };
+    printable(line).chars().map(width_of).fold((1, 0), wrap).0
+}
+
+/// Shortens a line to at most `columns` columns, of which the last three are an ellipsis.
+pub(crate) fn clip(line: &str, columns: usize) -> String {
+    let mut used = "...".len();
+    let fits = |character: &char| {
+        used += width_of(*character);
+        used <= columns
+    };
+    printable(line).chars().take_while(fits).chain("...".chars()).collect()
 }

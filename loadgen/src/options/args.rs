@@ -474,11 +474,17 @@ pub(crate) enum Verify {
     Sequence,
 }
 
+/// The number of producers without `--producers`: one for each core, but not more than partitions,
+/// and the same number in each rack.
+pub(crate) fn default_producers(cores: usize, partitions: usize, racks: usize) -> usize {
+    cores.min(partitions).next_multiple_of(racks)
+}
+
 impl Args {
     pub(crate) fn producer_count(&self) -> usize {
         let cores = runtime::thread::cpus().len();
         let slots = self.partitions as usize * self.topics as usize;
-        let default = cores.min(slots).next_multiple_of(self.producer_racks());
+        let default = default_producers(cores, slots, self.producer_racks());
         self.producers.map_or(default, |n| n as usize)
     }
 

@@ -4,6 +4,7 @@ pub(crate) mod charts;
 pub(crate) mod csv;
 pub(crate) mod html;
 pub(crate) mod junit;
+mod last_screen;
 pub(crate) mod markdown;
 pub(crate) mod multi_run;
 pub(crate) mod omb;
@@ -11,15 +12,24 @@ pub(crate) mod output;
 mod run_page;
 pub(crate) mod site;
 pub(crate) mod summary;
+mod tables;
 pub(crate) mod text;
 
 use crate::exit::{ExitStatus, Failure};
 use crate::options::args::Args;
 use crate::options::scenario;
-use crate::report::output::{Output, pretty, show, write};
+use crate::report::output::{Output, pretty, write};
+use crate::terminal::print_lines;
 use crate::verdict::result::RunResult;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+
+/// The hints after a run without any option.
+const NEXT_STEPS: [&str; 3] = [
+    "next: loadgen --rate 100000 --partitions 12  run a custom workload",
+    "      loadgen search --partitions 12         find the highest sustainable rate",
+    "      loadgen --bootstrap-server HOST:9092   test your cluster; -h shows more",
+];
 
 /// Options of `loadgen report`.
 #[derive(clap::Args, Debug)]
@@ -30,6 +40,11 @@ pub(crate) struct ReportArgs {
     /// Output directory [default: DIR for one run, loadgen-results/TIME-report for several]
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
+}
+
+/// Prints the report of a run whose files are in `dir`, optionally with hints for a new user.
+pub(crate) fn show_run(result: &RunResult, dir: &Path, has_hints: bool) {
+    print_lines(&text::for_terminal(result, dir, if has_hints { &NEXT_STEPS } else { &[] }));
 }
 
 /// Writes the result and all reports of one run.
@@ -61,7 +76,7 @@ pub(crate) fn regenerate(args: &ReportArgs) -> Result<ExitStatus, Failure> {
         _ => dir.clone(),
     };
     write_readable(&result, &output)?;
-    show(&text::text(&result), &output);
+    show_run(&result, &output, false);
     Ok(ExitStatus::Success)
 }
 

@@ -307,8 +307,9 @@ fn resources(result: &RunResult, body: &mut String) {
 fn verification(result: &RunResult, body: &mut String) {
     let verified = &result.verification;
     *body += "<h2>Verification</h2>";
-    let rows = [
-        ("lost (acknowledged, but never consumed or missing at the end)", verified.lost),
+    let lost =
+        ("lost (acknowledged, but never consumed or missing at the end)", summary::lost(result));
+    let by_consumers = [
         ("skipped (deleted by retention before a group read them)", verified.skipped),
         ("duplicated", verified.duplicated),
         ("out of order", verified.out_of_order),
@@ -320,20 +321,21 @@ fn verification(result: &RunResult, body: &mut String) {
         ("redelivered after a rebalance", verified.redelivered),
         ("assignments received", verified.assignments),
         ("not produced by this run", verified.foreign),
-        ("failed sends", result.failed_records),
-        ("scheduled but never sent", result.unsent_records),
     ];
-    let rows: Vec<Vec<String>> = rows
-        .iter()
-        .map(|(name, count)| vec![(*name).to_owned(), thousands(*count as f64)])
+    let has_consumers = !result.lag.groups.is_empty();
+    let rows: Vec<Vec<String>> = [lost]
+        .into_iter()
+        .chain(by_consumers.map(|(name, count)| (name, has_consumers.then_some(count))))
+        .chain([("failed sends", Some(result.failed_records))])
+        .chain([("scheduled but never sent", Some(result.unsent_records))])
+        .map(|(name, count)| vec![name.to_owned(), or_dash(count, |count| thousands(count as f64))])
         .collect();
     *body += &table(&["", "records"], &rows);
     if !result.lag.groups.is_empty() {
-        let pauses = verified.pauses;
+        let [longest, median] = summary::pauses_ms(result);
         let _ = write!(
             *body,
-            "<p>The longest consumer pause was {:.0} ms; the median over all consumers was {:.0} ms.</p>",
-            pauses.longest_ms, pauses.median_ms
+            "<p>The longest consumer pause was {longest} ms; the median over all consumers was {median} ms.</p>"
         );
     }
     for message in reread_and_transactions(result) {
@@ -362,17 +364,14 @@ fn verification(result: &RunResult, body: &mut String) {
 
 fn partitions(result: &RunResult, body: &mut String) {
     let batches = &result.batches;
+    let [per_batch, bytes, per_request, ratio] = summary::batch_averages(result);
     *body += "<h2>Batches and partitions</h2>";
     let _ = write!(
         *body,
-        "<p>{:.1} records and {:.0} B per batch, {:.1} batches per request, {} requests, {} fetches, \
-         compression ratio {:.2}, {} batches retried.</p>",
-        batches.records as f64 / batches.count.max(1) as f64,
-        batches.bytes as f64 / batches.count.max(1) as f64,
-        batches.count as f64 / batches.requests.max(1) as f64,
+        "<p>{per_batch} records and {bytes} B per batch, {per_request} batches per request, {} requests, \
+         {} fetches, compression ratio {ratio}, {} batches retried.</p>",
         thousands(batches.requests as f64),
         thousands(batches.fetches as f64),
-        batches.compression_ratio,
         batches.retries
     );
     let rows: Vec<Vec<String>> = result

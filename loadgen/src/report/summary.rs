@@ -1,6 +1,7 @@
 //! The first screen of every report: the cluster, the load, the verdict and the findings behind it.
 
-use crate::numbers::{counted, thousands};
+use crate::numbers::{counted, or_dash, thousands};
+use crate::options::args::default_producers;
 use crate::verdict::reason::Cause;
 use crate::verdict::result::{FaultFound, Objective, Outcome, Product, RunResult, ThrottleFound};
 
@@ -84,11 +85,64 @@ pub(crate) fn load_line(result: &RunResult) -> String {
             "none" => "uncompressed".to_owned(),
             codec => codec.to_owned(),
         },
-        match option("consumers").as_str() {
-            "0" => "no consumers".to_owned(),
-            _ => count("groups", "group"),
+        match client_counts(result).map(|clients| clients as f64) {
+            [producers, 0.0] => format!("{}, no consumers", counted(producers, "producer")),
+            [producers, consumers] => format!(
+                "{}, {} of {}",
+                counted(producers, "producer"),
+                count("groups", "group"),
+                counted(consumers, "consumer")
+            ),
         },
     )
+}
+
+/// The number of producers, and that of the consumers in each group. The options hold them only if
+/// the user set them.
+pub(super) fn client_counts(result: &RunResult) -> [usize; 2] {
+    let count = |name: &str| result.option(name).parse::<usize>().ok();
+    let racks = match result.option("rack-aware-partitioner").as_str() {
+        "true" => result.option("client-rack").split(',').count(),
+        _ => 1,
+    };
+    let default = default_producers(result.environment.cores, result.partitions.len(), racks);
+    let producers = count("producers").unwrap_or(default);
+    [producers, count("consumers").unwrap_or(producers)]
+}
+
+/// The produced records per second, and whether they were "acknowledged" or, with acks=0, "sent".
+pub(super) fn produced_per_s(result: &RunResult) -> (&'static str, f64) {
+    match result.throughput.sent_per_s.filter(|_| result.option("acks") == "0") {
+        Some(per_s) => ("sent", per_s),
+        None => ("acknowledged", result.throughput.acknowledged_per_s),
+    }
+}
+
+/// The records and bytes per batch, the batches per request and the compression ratio.
+pub(super) fn batch_averages(result: &RunResult) -> [String; 4] {
+    let batches = &result.batches;
+    let mean = |sum: u64, count: u64, decimals: usize| {
+        or_dash((count > 0).then(|| sum as f64 / count as f64), |mean| format!("{mean:.decimals$}"))
+    };
+    [
+        mean(batches.records, batches.count, 1),
+        mean(batches.bytes, batches.count, 0),
+        mean(batches.count, batches.requests, 1),
+        or_dash((batches.count > 0).then_some(batches.compression_ratio), |by| format!("{by:.2}")),
+    ]
+}
+
+/// The longest and the median consumer pause. A pause needs a received record to be measured.
+pub(super) fn pauses_ms(result: &RunResult) -> [String; 2] {
+    let pauses = result.verification.pauses;
+    [pauses.longest_ms, pauses.median_ms]
+        .map(|ms| or_dash((pauses.longest_ms > 0.0).then_some(ms), |ms| format!("{ms:.0}")))
+}
+
+/// The lost records, or `None` if no loss was found but some records were not read.
+pub(super) fn lost(result: &RunResult) -> Option<u64> {
+    let found = &result.verification;
+    (found.complete || found.lost > 0).then_some(found.lost)
 }
 
 /// Describes the less common options, such as headers and transactions, which the one-line workload
@@ -231,7 +285,7 @@ fn undrained(result: &RunResult) -> Option<String> {
 
 /// The finding that consumers fell behind the producers. It does not fail the run, because slow
 /// consumers can be the run's purpose.
-fn slow_consumers(result: &RunResult) -> Option<String> {
+pub(super) fn slow_consumers(result: &RunResult) -> Option<String> {
     const KEPT_UP: f64 = 0.9;
     const LAG_MS_MIN: f64 = 500.0;
     let (throughput, groups) = (&result.throughput, &result.lag.groups);
@@ -331,8 +385,8 @@ pub(crate) fn verification_counts(result: &RunResult) -> String {
         return "not verified".to_owned();
     }
     let caveat = if found.complete { "" } else { " (not all read)" };
-    let counts = [found.lost, found.duplicated, found.out_of_order, found.damaged];
-    counts.map(|count| count.to_string()).join(" / ") + caveat
+    let lost = or_dash(lost(result), |lost| lost.to_string());
+    format!("{lost} / {} / {} / {}{caveat}", found.duplicated, found.out_of_order, found.damaged)
 }
 
 /// Describes how fast the `--backlog` grew and how fast the groups caught up. Returns `None` if the
@@ -458,6 +512,15 @@ mod tests {
             "Weir 1.2.3, 3 brokers, replication factor 3; 1,000 records/s; fault kill@2s+1s, \
              outage 0.50 s: fine"
         );
+    }
+
+    #[test]
+    fn load_line_names_the_numbers_of_clients_also_if_they_are_defaults() {
+        let mut result = RunResult::example();
+        (result.environment.cores, result.partitions) = (2, vec![Default::default(); 3]);
+        assert!(load_line(&result).ends_with("2 producers, 1 group of 2 consumers"));
+        result.options.extend([("producers".into(), 1.into()), ("consumers".into(), 0.into())]);
+        assert!(load_line(&result).ends_with("1 producer, no consumers"));
     }
 
     #[test]

@@ -1,17 +1,17 @@
 //! The plain-text report for the terminal.
 
-use super::summary;
 pub(crate) use super::summary::load_line;
-use crate::histogram::PERCENTILES;
+use super::tables::latency_table;
+use super::{last_screen, summary};
 use crate::numbers::{figure, or_dash, thousands};
-use crate::verdict::result::{LatencyFound, ProcessUsed, RunResult};
+use crate::terminal::{ROWS, rows_of};
+use crate::verdict::result::{ProcessUsed, RunResult};
 use model::text::printable;
 use std::fmt::Write as _;
+use std::path::Path;
 
 /// Below this fraction of the scheduled rate, the report shows the goodput.
 const KEPT_UP: f64 = 0.99;
-/// The width of a latency column, unless a value needs more.
-const COLUMN_WIDTH_MIN: usize = 11;
 
 /// The cluster's software, size, replication settings and ID.
 pub(crate) fn cluster_line(result: &RunResult) -> String {
@@ -56,17 +56,38 @@ pub(crate) fn reread_and_transactions(result: &RunResult) -> Vec<String> {
     lines
 }
 
+/// The report as `report.txt` has it.
 pub(crate) fn text(result: &RunResult) -> String {
-    let mut out = String::new();
-    let line = &mut |text: String| {
-        let _ = writeln!(out, "{}", printable(&text));
-    };
-    for part in
-        [heading, throughput, latencies, lags, batches, verified, failures, resources, conclusion]
-    {
-        part(result, line);
+    joined(details(result).into_iter().chain(last_screen::lines(result, ROWS)))
+}
+
+/// The report for a terminal, followed by the path of its HTML version and by `hints`. The last
+/// screen holds the verdict and the main figures, so a path that is too long goes above them.
+pub(super) fn for_terminal(result: &RunResult, dir: &Path, hints: &[&str]) -> String {
+    let rows = |lines: &[String]| lines.iter().map(|line| rows_of(line)).sum::<usize>();
+    let mut lines = details(result);
+    let mut end = vec![String::new(), format!("report: {}/report.html", dir.display())];
+    end.extend(hints.iter().map(|hint| (*hint).to_owned()));
+    if rows(&last_screen::lines(result, 0)) + rows(&end) > ROWS {
+        lines.extend(end.drain(..2).rev());
     }
-    out
+    lines.extend(last_screen::lines(result, ROWS - rows(&end)));
+    joined(lines.into_iter().chain(end))
+}
+
+fn joined(lines: impl Iterator<Item = String>) -> String {
+    lines.map(|line| printable(&line).into_owned() + "\n").collect()
+}
+
+/// The lines above the last screen.
+fn details(result: &RunResult) -> Vec<String> {
+    let mut lines = Vec::new();
+    for part in
+        [heading, throughput, latencies, lags, batches, verified, failures, resources, remarks]
+    {
+        part(result, &mut |line| lines.push(line));
+    }
+    lines
 }
 
 /// The first screen: the cluster, the load, the faults and the result.
@@ -111,9 +132,10 @@ fn throughput(result: &RunResult, line: &mut dyn FnMut(String)) {
     if result.option("acks") != "0" {
         row("acknowledged", through.acknowledged_records, Some(through.acknowledged_per_s));
     }
-    row("consumed", through.consumed_records, Some(through.consumed_per_s));
+    if !result.lag.groups.is_empty() {
+        row("consumed", through.consumed_records, Some(through.consumed_per_s));
+    }
     line("  Rates count what happened during the measurement; records include the drain.".into());
-    line(format!("  schedule met {:.2} %", through.schedule_met * 100.0));
     if result.open_loop && through.schedule_met < KEPT_UP {
         line(format!(
             "  the cluster accepted {:.0} records/s (goodput), and the queue grew by {:.0} records/s",
@@ -121,23 +143,6 @@ fn throughput(result: &RunResult, line: &mut dyn FnMut(String)) {
         ));
     }
     line(String::new());
-}
-
-/// A table of histograms. Its columns widen with their values, so two values never touch.
-fn latency_table(title: &str, rows: &[(&str, &LatencyFound)], line: &mut dyn FnMut(String)) {
-    let names = PERCENTILES.iter().map(|(name, _)| *name).chain(["max", "n"]);
-    let mut table = vec![(title.to_owned(), names.map(str::to_owned).collect::<Vec<_>>())];
-    for (name, found) in rows {
-        let max = Some(found.max_ms).filter(|_| found.count > 0);
-        let values = found.percentiles().into_iter().chain([max]).map(|ms| found.show(ms));
-        table.push((format!("  {name}"), values.chain([found.count.to_string()]).collect()));
-    }
-    let longest = table.iter().flat_map(|(_, cells)| cells).map(String::len).max().unwrap_or(0);
-    let width = COLUMN_WIDTH_MIN.max(longest + 1);
-    for (name, cells) in table {
-        let cells: Vec<_> = cells.iter().map(|cell| format!("{cell:>width$}")).collect();
-        line(format!("{name:<19}{}", cells.concat()));
-    }
 }
 
 /// The latencies that the clients and the broker measured.
@@ -152,7 +157,8 @@ fn latencies(result: &RunResult, line: &mut dyn FnMut(String)) {
         Some(("generator delay", &found.generator_lateness)),
         (found.consumer_lateness.count > 0).then_some(("consumer delay", &found.consumer_lateness)),
     ];
-    latency_table("latency (ms)", &rows.into_iter().flatten().collect::<Vec<_>>(), line);
+    let rows: Vec<_> = rows.into_iter().flatten().collect();
+    latency_table("latency (ms)", &rows, true).into_iter().for_each(&mut *line);
     line(
         "  produce, end-to-end: from the scheduled send time. client queue: from a batch's first"
             .to_owned(),
@@ -162,7 +168,9 @@ fn latencies(result: &RunResult, line: &mut dyn FnMut(String)) {
     line(String::new());
     if !result.broker_stages.is_empty() {
         let stages = result.broker_stages.iter().map(|found| (&*found.stage, &found.latency));
-        latency_table("in the broker (ms)", &stages.collect::<Vec<_>>(), line);
+        latency_table("in the broker (ms)", &stages.collect::<Vec<_>>(), true)
+            .into_iter()
+            .for_each(&mut *line);
         line("  Broker histograms are accurate to 20%. produce covers a whole request;".to_owned());
         line("  send includes waiting for the client to read.".to_owned());
         line(String::new());
@@ -171,63 +179,56 @@ fn latencies(result: &RunResult, line: &mut dyn FnMut(String)) {
 
 /// The consumer lag of each group.
 fn lags(result: &RunResult, line: &mut dyn FnMut(String)) {
-    for group in &result.lag.groups {
+    let (lag, count) =
+        (&result.lag, |records| or_dash(records, |records: i64| records.to_string()));
+    if lag.groups.is_empty() {
+        return;
+    }
+    let commits = match result.option("auto-commit-interval-ms") {
+        ms if ms == "0" || result.option("commit-every-poll") == "true" => "after each poll".into(),
+        ms => format!("every {ms} ms"),
+    };
+    for group in &lag.groups {
         line(format!(
             "lag of group {}: max {} records ({} ms), mean {}, trend {}",
             group.group,
-            or_dash(group.max_records, |lag| lag.to_string()),
+            count(group.max_records),
             or_dash(group.max_time_ms, |ms| format!("{ms:.1}")),
             or_dash(group.mean_records, |lag| format!("{lag:.0}")),
             group.trend
         ));
         line(format!(
-            "  committed offsets lagged by up to {} records; consumers commit every {} ms",
-            or_dash(group.max_committed_records, |lag| lag.to_string()),
-            result.option("auto-commit-interval-ms")
+            "  committed offsets lagged by up to {} records; consumers commit {commits}",
+            count(group.max_committed_records),
         ));
     }
     line(format!(
         "lag sampled every {} s; drained in {}, {} records behind at the end",
-        result.lag.interval_s,
-        result.lag.drain_s.map_or("(not drained)".to_owned(), |s| format!("{s:.3} s")),
-        crate::numbers::records(result.lag.end_records)
+        lag.interval_s,
+        lag.drain_s.map_or("(not drained)".to_owned(), |s| format!("{s:.3} s")),
+        count(lag.end_records)
     ));
 }
 
 /// Batch sizes, compression ratio and retries.
 fn batches(result: &RunResult, line: &mut dyn FnMut(String)) {
-    let batches = &result.batches;
+    let [records, bytes, per_request, ratio] = summary::batch_averages(result);
     line(format!(
-        "batches: {:.1} records and {:.0} B on average, {:.1} per request, compression ratio {:.2}, \
-         {} retried",
-        batches.records as f64 / batches.count.max(1) as f64,
-        batches.bytes as f64 / batches.count.max(1) as f64,
-        batches.count as f64 / batches.requests.max(1) as f64,
-        batches.compression_ratio,
-        batches.retries,
+        "batches: {records} records and {bytes} B on average, {per_request} per request, compression \
+         ratio {ratio}, {} retried",
+        result.batches.retries,
     ));
 }
 
-/// The results of verifying the consumed records.
+/// The details of verifying the consumed records.
 fn verified(result: &RunResult, line: &mut dyn FnMut(String)) {
     let verified = &result.verification;
-    if result.lag.groups.is_empty() {
-        line("verified: nothing (--consumers 0)".to_owned());
-    } else {
+    if !result.lag.groups.is_empty() {
+        let [longest, median] = summary::pauses_ms(result);
         line(format!(
-            "verified: {} lost, {} duplicated, {} out of order, {} corrupt{}",
-            verified.lost,
-            verified.duplicated,
-            verified.out_of_order,
-            verified.damaged,
-            if verified.complete { "" } else { " (incomplete: some records were not read)" }
-        ));
-        line(format!(
-            "groups: {} assignments; longest consumer pause {:.0} ms (median {:.0} ms); {} records \
-             redelivered after a rebalance; retries duplicated {} and reordered {}",
+            "groups: {} assignments; longest consumer pause {longest} ms (median {median} ms); {} \
+             records redelivered after a rebalance; retries duplicated {} and reordered {}",
             verified.assignments,
-            verified.pauses.longest_ms,
-            verified.pauses.median_ms,
             verified.redelivered,
             verified.repeated_by_retry,
             verified.reordered_by_retry
@@ -282,19 +283,15 @@ fn resources(result: &RunResult, line: &mut dyn FnMut(String)) {
     line(usage("loadgen", &result.resources.loadgen));
 }
 
-/// Writes the objectives, the notes and the verdict. It repeats the failures from the top of the
-/// report, because a terminal shows only the end.
-fn conclusion(result: &RunResult, line: &mut dyn FnMut(String)) {
+/// The objectives and the notes.
+fn remarks(result: &RunResult, line: &mut dyn FnMut(String)) {
     for objective in &result.objectives {
         line(format!("objective {}", summary::objective_line(objective)));
     }
     for note in &result.notes {
         line(format!("note: {note}"));
     }
-    for finding in summary::findings(result).into_iter().filter(|finding| finding.is_failure) {
-        line(finding.text);
-    }
-    line(format!("verdict: {}", summary::verdict(result)));
+    line(String::new());
 }
 
 pub(crate) fn anomaly_line(anomaly: &crate::verdict::result::Anomaly) -> String {
@@ -317,6 +314,68 @@ pub(crate) fn anomaly_line(anomaly: &crate::verdict::result::Anomaly) -> String 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::verdict::reason::Cause;
+    use crate::verdict::result::{FaultFound, GroupLag, LatencyFound, Objective};
+
+    /// A failed run with `count` of everything that a report lists, each with this text.
+    fn crowded(count: usize, text: &str) -> RunResult {
+        let mut result = RunResult { exit_code: 3, ..RunResult::example() };
+        let ms = Some(3_599_999.0);
+        result.latency.end_to_end = LatencyFound {
+            p50_ms: ms,
+            p90_ms: ms,
+            p95_ms: ms,
+            p99_ms: ms,
+            p99_9_ms: ms,
+            p99_99_ms: ms,
+            at_least_from_ms: Some(0.0),
+            ..LatencyFound::default()
+        };
+        result.verification.lost = 75;
+        result.lag.groups =
+            vec![GroupLag { max_records: Some(1234), ..GroupLag::default() }; count];
+        result.notes = vec![text.to_owned(); count];
+        result.invalid = vec![Cause::OwnLimit.with(text); count];
+        result.faults = vec![FaultFound { fault: text.to_owned(), ..FaultFound::default() }; count];
+        let objective =
+            Objective { objective: text.to_owned(), found: None, outcome: "FAIL".into() };
+        result.objectives = vec![objective; count];
+        result
+    }
+
+    #[test]
+    fn last_screen_has_the_verdict_and_the_figures_however_long_the_rest_is() {
+        for (count, length) in [(1, 1), (1, 500), (3, 70), (40, 200)] {
+            for (letter, path) in [("x", 9), ("界", 200), ("\n", 300), ("x", 4000)] {
+                let (result, dir) = (crowded(count, &letter.repeat(length)), letter.repeat(path));
+                let text = for_terminal(&result, Path::new(&dir), &crate::report::NEXT_STEPS);
+                let screen = &text[text.rfind("verdict: RECORDS LOST").unwrap()..];
+                assert!(screen.lines().map(rows_of).sum::<usize>() <= ROWS, "{screen}");
+                for figure in ["records/s", "p99.9", "3599999", "max 1,234", "75 lost", "next: "] {
+                    assert!(screen.contains(figure), "{figure}: {screen}");
+                }
+                assert!(text.contains(&format!("report: {}/report.html", printable(&dir))));
+                assert!(path > 9 || screen.contains("report: ") && screen.contains("Verification"));
+            }
+        }
+    }
+
+    #[test]
+    fn figures_without_a_sample_are_not_shown_as_zero() {
+        let mut result = RunResult::example();
+        result.verification.complete = false;
+        let text = text(&result);
+        for absent in [
+            "lag: no sample",
+            "max - records (- ms)",
+            "- records behind",
+            "- lost",
+            "batches: - records",
+            "pause - ms",
+        ] {
+            assert!(text.contains(absent), "{absent}: {text}");
+        }
+    }
 
     #[test]
     fn long_latencies_keep_their_columns_apart() {

@@ -36,19 +36,12 @@ use runtime::clock::{self, Nanos};
 use runtime::{both, process, race, random, timer};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-/// The hint that is printed after a run without any option.
-const NEXT: &str = "
-next: loadgen --rate 100000 --partitions 12              run a custom workload
-      loadgen search --partitions 12                     find the highest sustainable rate
-      loadgen --bootstrap-server HOST:9092               test your cluster (--command-config for TLS and SASL)
-";
 /// The maximum time to wait for the groups' first assignments.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time that consumers get to drain after an aborted run. Any other run gets at least
@@ -71,13 +64,10 @@ pub(crate) async fn run(args: Args, session: Session) -> Result<ExitStatus, Fail
     let ran = measure(&args, &target, &session, output.dir()).await;
     let (result, args) = ran.inspect_err(|_| output.abandon())?;
     // Print the report first, so that an error in writing the files cannot lose it.
-    report::output::show(&report::text::text(&result), output.dir());
+    report::show_run(&result, output.dir(), result.embedded && std::env::args_os().len() == 1);
     report::write_all(&result, &args, output.dir())?;
     if let Some(path) = &args.junit {
         report::junit::write(path, &[("loadgen", &result)])?;
-    }
-    if result.embedded && std::env::args_os().len() == 1 {
-        let _ = std::io::stdout().write_all(NEXT.as_bytes());
     }
     Ok(ExitStatus::from_code(result.exit_code))
 }

@@ -775,7 +775,14 @@ impl RunResult {
                 value["format"], value["format_version"]
             )));
         }
-        serde_json::from_value(value).map(Self::redacted).map_err(|error| named(error.to_string()))
+        let is_sampled = value["lag"]["samples"] != 0 && value["lag"]["samples_measured"] != 0;
+        let mut result: Self =
+            serde_json::from_value(value).map_err(|error| named(error.to_string()))?;
+        // Earlier releases wrote 0 for a lag without a sample.
+        for lag in result.lag.groups.iter_mut().filter(|_| !is_sampled) {
+            *lag = GroupLag { group: lag.group, trend: lag.trend.clone(), ..GroupLag::default() };
+        }
+        Ok(result.redacted())
     }
 
     /// Redacts every field that can quote an option. All reports derive from these fields.

@@ -1,0 +1,134 @@
+//! The end of the text report, which gives a run's result on one terminal screen.
+//!
+//! The figures have a bounded length and are always complete. The reasons for the verdict share the
+//! remaining rows, and the details above give them in full.
+
+use super::summary;
+use super::tables::latency_table;
+use crate::numbers::{counted, or_dash, thousands};
+use crate::terminal::{COLUMNS, clip, rows_of};
+use crate::verdict::result::{GroupLag, RunResult};
+
+/// The rows for all reasons together, and for a single one.
+const REASON_ROWS_MAX: usize = 8;
+const ONE_REASON_ROWS_MAX: usize = 4;
+
+/// The verdict, its reasons and the main figures. The reasons shrink to fit `rows`.
+pub(super) fn lines(result: &RunResult, rows: usize) -> Vec<String> {
+    let mut lines = vec![format!("verdict: {}", summary::verdict(result))];
+    lines.extend(throughput(result));
+    lines.extend(latencies(result));
+    lines.extend([lag(result), verified(result)]);
+    let free = rows.saturating_sub(lines.iter().map(|line| rows_of(line)).sum());
+    lines.splice(1..1, fit(&reasons(result), free.min(REASON_ROWS_MAX)));
+    lines
+}
+
+/// The failures, the objectives and the faults, in the order of their importance.
+fn reasons(result: &RunResult) -> Vec<String> {
+    let failures = summary::findings(result).into_iter().filter(|finding| finding.is_failure);
+    let mut reasons: Vec<String> = failures.map(|finding| finding.text).collect();
+    if !result.objectives.is_empty() {
+        let unmet = result.objectives.iter().filter(|one| one.outcome != "PASS");
+        let unmet: Vec<_> =
+            unmet.map(|one| format!("; {}", summary::objective_line(one))).collect();
+        let (all, met) = (result.objectives.len(), result.objectives.len() - unmet.len());
+        reasons.insert(
+            reasons.len().min(1),
+            format!("objectives: {met} of {all} met{}", unmet.concat()),
+        );
+    }
+    reasons.extend(summary::slow_consumers(result));
+    reasons.extend(summary::faults_in_brief(result));
+    reasons
+}
+
+/// Shortens the reasons to `rows` rows. The last row counts the reasons that get none.
+fn fit(reasons: &[String], rows: usize) -> Vec<String> {
+    let shown = if reasons.len() <= rows { reasons.len() } else { rows.saturating_sub(1) };
+    let mut spare = rows.saturating_sub(reasons.len());
+    let mut lines = Vec::new();
+    for reason in &reasons[..shown] {
+        let allowed = (1 + spare).min(ONE_REASON_ROWS_MAX);
+        let mut line = format!("  {reason}");
+        if rows_of(&line) > allowed {
+            // A wide character can leave the last column of a row empty.
+            line = clip(&line, allowed * (COLUMNS - 1));
+        }
+        spare -= rows_of(&line) - 1;
+        lines.push(line);
+    }
+    if shown < reasons.len() && rows > 0 {
+        lines.push(format!(
+            "  and {} above",
+            counted((reasons.len() - shown) as f64, "more reason")
+        ));
+    }
+    lines
+}
+
+fn throughput(result: &RunResult) -> [String; 2] {
+    let through = &result.throughput;
+    let (verb, per_s) = summary::produced_per_s(result);
+    let consumed = match result.lag.groups.len() {
+        0 => String::new(),
+        1 => format!("; {} records/s consumed", thousands(through.consumed_per_s)),
+        groups => {
+            format!("; {} records/s consumed by {groups} groups", thousands(through.consumed_per_s))
+        }
+    };
+    let failed = match result.failed_records {
+        0 => String::new(),
+        count => format!("; {} failed", counted(count as f64, "send")),
+    };
+    let mb_per_s = per_s * through.record_bytes / 1e6;
+    [
+        format!("throughput: {} records/s {verb}, {mb_per_s:.2} MB/s{failed}", thousands(per_s)),
+        format!("  schedule met {:.2} %{consumed}", through.schedule_met * 100.0),
+    ]
+}
+
+fn latencies(result: &RunResult) -> Vec<String> {
+    let produce = (result.option("acks") != "0").then_some(("produce", &result.latency.produce));
+    let rows = produce.into_iter().chain([("end-to-end", &result.latency.end_to_end)]);
+    latency_table("latency (ms)", &rows.collect::<Vec<_>>(), false)
+}
+
+/// The highest lag of any group, in records and in time.
+fn lag(result: &RunResult) -> String {
+    let groups = &result.lag.groups;
+    let Some(max) = result.max_lag() else {
+        return format!(
+            "lag: no sample{}",
+            if groups.is_empty() { " (--consumers 0)" } else { "" }
+        );
+    };
+    let ms = groups.iter().filter_map(|group| group.max_time_ms).reduce(f64::max);
+    let has = |trend: &&str| groups.iter().any(|group: &GroupLag| group.trend == *trend);
+    let trend = ["growing", "unknown", "stable"].into_iter().find(has).unwrap_or(&groups[0].trend);
+    format!(
+        "lag: max {} ({} ms){}, trend {trend}",
+        counted(max as f64, "record"),
+        or_dash(ms, |ms| format!("{ms:.1}")),
+        if groups.len() > 1 {
+            format!(" in any of {} groups", groups.len())
+        } else {
+            String::new()
+        },
+    )
+}
+
+fn verified(result: &RunResult) -> String {
+    let found = &result.verification;
+    if result.lag.groups.is_empty() {
+        return "verified: nothing (--consumers 0), so loss is unknown".to_owned();
+    }
+    format!(
+        "verified: {} lost, {} duplicated, {} out of order, {} corrupt{}",
+        or_dash(summary::lost(result), |lost| lost.to_string()),
+        found.duplicated,
+        found.out_of_order,
+        found.damaged,
+        if found.complete { "" } else { " (incomplete: some records were not read)" }
+    )
+}
