@@ -1,8 +1,9 @@
-//! The terminal dashboard (`--full-screen`), which shows more than the per-second progress line.
+//! Shows a run in progress: as one line per second, or as a dashboard (`--full-screen`).
 
 use crate::histogram::Latency;
-use crate::numbers::{counted, thousands};
+use crate::numbers::{counted, or_dash, records, thousands};
 use crate::options::args::Args;
+use crate::terminal::COLUMNS;
 use crate::verdict::result::Sample;
 use model::text::{printable, redacted};
 use ratatui::backend::CrosstermBackend;
@@ -15,9 +16,10 @@ use ratatui::text::Line;
 use ratatui::widgets::{Block, Paragraph, Row, Sparkline, Table};
 use ratatui::{Frame, Terminal};
 use std::collections::BTreeMap;
-use std::io::{IsTerminal as _, Stderr, stderr};
+use std::io::{IsTerminal as _, Stderr, Write as _, stderr};
+use terminal_size::terminal_size_of;
 
-/// The data that the dashboard shows for one second of a run.
+/// The data that the progress line and the dashboard show for one second of a run.
 pub(super) struct DashboardData<'s> {
     pub(super) phase: &'static str,
     /// The remaining seconds of the measurement, or `None` during an automatic warm-up.
@@ -27,6 +29,57 @@ pub(super) struct DashboardData<'s> {
     pub(super) produce: &'s Latency,
     pub(super) end_to_end: &'s Latency,
     pub(super) errors: &'s BTreeMap<String, u64>,
+}
+
+impl DashboardData<'_> {
+    /// Prints the progress line. In a terminal, it overwrites the previous one, so it must not wrap.
+    pub(super) fn print_line(&self, is_terminal: bool) {
+        let _ = if is_terminal {
+            let columns = terminal_size_of(stderr()).map_or(COLUMNS, |(width, _)| width.0.into());
+            // Some terminals wrap as soon as the last column is written.
+            write!(stderr(), "\r\x1b[2K{}", self.line_within(columns.saturating_sub(1)))
+        } else {
+            writeln!(stderr(), "{}", self.line_within(usize::MAX))
+        };
+    }
+
+    /// The full progress line if it fits, and otherwise its most important parts.
+    fn line_within(&self, columns: usize) -> String {
+        let (sample, phase) = (self.sample, self.phase);
+        let Sample { at_s, sent_per_s, acked_per_s, consumed_per_s, failed, .. } = *sample;
+        let target =
+            sample.planned_per_s.map_or_else(|| "max".to_owned(), |rate| format!("{rate:.0}"));
+        let lag =
+            or_dash(sample.lag_records.iter().copied().reduce(|a, b| a + b), |lag| lag.to_string());
+        let [produce, e2e] = [self.produce, self.end_to_end]
+            .map(|all| format!("{}/{}", ms(all.percentile_ms(50.0)), ms(all.percentile_ms(99.0))));
+        let full = format!(
+            "{at_s:>6.0} s {phase:<8} {target}/s target {sent_per_s:.0}/s sent {acked_per_s:.0}/s acked \
+             {consumed_per_s:.0}/s read | overall p50/p99 ms: produce {produce} e2e {e2e} | lag {lag} \
+             failed {failed}"
+        );
+        if full.len() <= columns {
+            return full;
+        }
+        // Each part has its rank, and the highest rank is dropped first.
+        let mut parts = vec![
+            (3, format!("{at_s:.0} s")),
+            (5, phase.to_owned()),
+            (8, format!("{target}/s target")),
+            (4, format!("{acked_per_s:.0}/s acked")),
+            (6, format!("{consumed_per_s:.0}/s read")),
+            (7, format!("| produce {produce} ms")),
+            (0, format!("| e2e p50/p99 {e2e} ms")),
+            (1, format!("| lag {lag}")),
+        ];
+        parts.extend((failed > 0).then(|| (2, format!("failed {failed}"))));
+        let up_to = |last: u8| {
+            let kept = parts.iter().filter(|(rank, _)| *rank <= last).map(|(_, text)| &**text);
+            kept.collect::<Vec<_>>().join(" ").trim_start_matches("| ").to_owned()
+        };
+        let fitting = (0..=8).rev().map(up_to).find(|line| line.len() <= columns);
+        fitting.unwrap_or_else(|| format!("e2e {e2e}").chars().take(columns).collect())
+    }
 }
 
 /// The terminal's alternate screen. Dropping the value restores the terminal.
@@ -71,7 +124,7 @@ impl Drop for Screen {
 }
 
 fn ms(value: Option<f64>) -> String {
-    value.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.2}"))
+    or_dash(value, |ms| format!("{ms:.2}"))
 }
 
 fn draw(frame: &mut Frame<'_>, about: &str, seen: &DashboardData<'_>) {
@@ -131,12 +184,11 @@ fn draw(frame: &mut Frame<'_>, about: &str, seen: &DashboardData<'_>) {
         latencies,
     );
 
-    let rows =
-        sample.lag_records.iter().enumerate().take(usize::from(groups)).map(|(group, lag)| {
-            let committed = sample.lag_committed_records.get(group).copied().flatten();
-            let committed = committed.map_or_else(|| "-".to_owned(), |lag| thousands(lag as f64));
-            Row::new([group.to_string(), thousands(*lag as f64), committed])
-        });
+    let rows = (0..usize::from(groups)).map(|group| {
+        let committed = sample.lag_committed_records.get(group).copied().flatten();
+        let lag = sample.lag_records.get(group).copied();
+        Row::new([group.to_string(), records(lag), records(committed)])
+    });
     let head = Row::new(["group", "records", "committed"]).style(bold);
     let table = Table::new(rows, [Constraint::Length(11); 3]).header(head);
     frame.render_widget(table.block(Block::bordered().title("lag")), lag);
@@ -199,5 +251,36 @@ mod tests {
             assert!(whole.contains(message), "{message}: {whole}");
         }
         assert!(text(20, 5).contains("loadgen"));
+    }
+
+    #[test]
+    fn progress_line_fits_every_width_and_keeps_latency_and_lag_at_80_columns() {
+        let mut latency = Latency::default();
+        latency.record(100_000_000_000, 1000);
+        let mut sample =
+            Sample { at_s: 86_400.0, acked_per_s: 1e8, failed: 1 << 40, ..Sample::default() };
+        let line = |sample: &Sample, columns| {
+            let (produce, end_to_end, errors) = (&latency, &latency, &BTreeMap::new());
+            DashboardData {
+                phase: "measure",
+                left_s: None,
+                sample,
+                earlier: &[],
+                produce,
+                end_to_end,
+                errors,
+            }
+            .line_within(columns)
+        };
+        assert!(
+            line(&sample, usize::MAX).contains("/s sent") && line(&sample, 79).contains("lag -")
+        );
+        sample.lag_records = vec![1 << 40; 2];
+        assert!((0..200).all(|columns| line(&sample, columns).len() <= columns));
+        let standard = line(&sample, 79);
+        assert!(
+            standard.contains("e2e p50/p99 100") && standard.contains("lag 2199023255552"),
+            "{standard}"
+        );
     }
 }

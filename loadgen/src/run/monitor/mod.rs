@@ -350,45 +350,20 @@ impl<'t> Monitor<'t> {
             at if at > self.window.seconds() => "drain",
             _ => "measure",
         };
-        if let Some(screen) = &mut self.screen {
-            let left_s = match phase {
-                "drain" => 0.0,
-                _ => self.window.seconds() - sample.at_s,
-            };
-            screen.show(&DashboardData {
-                phase,
-                left_s: Some(left_s).filter(|_| !self.progress.is_settling()),
-                sample,
-                earlier: &self.samples,
-                produce: &self.timeline.produce,
-                end_to_end: &self.timeline.e2e,
-                errors: &self.timeline.errors,
-            });
-            return;
-        }
-        let target =
-            sample.planned_per_s.map_or_else(|| "max".to_owned(), |rate| format!("{rate:.0}"));
-        let lag: i64 = sample.lag_records.iter().sum();
-        let ms = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.2}"));
-        let line = format!(
-            "{:>6.0} s {phase:<8} {target}/s target {:.0}/s sent {:.0}/s acked {:.0}/s read | \
-             overall p50/p99 ms: produce {}/{} e2e {}/{} | lag {lag} failed {}",
-            sample.at_s,
-            sample.sent_per_s,
-            sample.acked_per_s,
-            sample.consumed_per_s,
-            ms(self.timeline.produce.percentile_ms(50.0)),
-            ms(self.timeline.produce.percentile_ms(99.0)),
-            ms(self.timeline.e2e.percentile_ms(50.0)),
-            ms(self.timeline.e2e.percentile_ms(99.0)),
-            sample.failed
-        );
-        let mut out = std::io::stderr();
-        let _ = if self.terminal {
-            write!(out, "\r\x1b[2K{line}").and_then(|()| out.flush())
-        } else {
-            writeln!(out, "{line}")
+        let left_s = if phase == "drain" { 0.0 } else { self.window.seconds() - sample.at_s };
+        let seen = DashboardData {
+            phase,
+            left_s: Some(left_s).filter(|_| !self.progress.is_settling()),
+            sample,
+            earlier: &self.samples,
+            produce: &self.timeline.produce,
+            end_to_end: &self.timeline.e2e,
+            errors: &self.timeline.errors,
         };
+        match &mut self.screen {
+            Some(screen) => screen.show(&seen),
+            None => seen.print_line(self.terminal),
+        }
     }
 
     /// Scrapes the broker's stage histograms once at the start and once at the end of the
@@ -437,7 +412,7 @@ impl<'t> Monitor<'t> {
 
 impl Drop for Monitor<'_> {
     fn drop(&mut self) {
-        if self.terminal && self.screen.is_none() && !self.args.quiet && !self.samples.is_empty() {
+        if self.terminal && self.screen.is_none() && !self.args.quiet {
             let _ = writeln!(std::io::stderr());
         }
     }
