@@ -3,6 +3,8 @@
 use crate::exit::Failure;
 use crate::options::args::Args;
 use crate::options::{applicability, given, scenario};
+use crate::short_help;
+use crate::terminal::print_lines;
 use clap::{Args as _, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 use std::ffi::OsString;
@@ -74,35 +76,41 @@ pub(crate) enum Command {
     },
 }
 
-/// The subcommands that perform several runs, each with an example. They accept every run option,
-/// but only `loadgen --help` lists those options.
-const MULTI_RUN_COMMANDS: [(&str, &str); 6] = [
-    ("search", "loadgen search --partitions 12 --assert 'e2e.p99<=10ms'"),
-    ("sweep", "loadgen sweep --vary partitions=1,3,12 --vary acks=1,all --rate 20k"),
-    ("compare", "loadgen compare '--linger-ms 0' '--linger-ms 5' --rate 20k"),
-    (
-        "mix",
-        "loadgen mix --load '--rate 5k' --load '--rate 50MB --record-size 10k' --partitions 12",
-    ),
-    ("durability", "loadgen durability --duration 5s"),
-    (
-        "plan",
-        "loadgen plan --target-rate 40k..50k..80k --retention 24h\n         loadgen plan --from loadgen-results/*-plan*/plan.json --retention 72h",
-    ),
-];
+/// The subcommands that perform several runs. They accept every run option, but only
+/// `loadgen --help` lists those options.
+const MULTI_RUN_COMMANDS: [&str; 6] = ["search", "sweep", "compare", "mix", "durability", "plan"];
 
 /// Builds the command definition. The help of each subcommand shows only its own options.
 pub(crate) fn command() -> clap::Command {
     let run = Args::augment_args(clap::Command::new("run"));
     let of_run: Vec<clap::Id> = run.get_arguments().map(|arg| arg.get_id().clone()).collect();
-    MULTI_RUN_COMMANDS.iter().fold(Cli::command(), |command, (name, example)| {
-        command.mut_subcommand(name, |verb| {
-            let hide = |arg: clap::Arg| if of_run.contains(arg.get_id()) { arg.hide(true) } else { arg };
-            verb.mut_args(hide).after_help(format!(
-                "This command also accepts the run options that it can apply; see loadgen --help.\n\nExample: {example}"
-            ))
-        })
+    let with_examples = |command: clap::Command| match short_help::examples(command.get_name()) {
+        Some(examples) => command.before_help(examples),
+        None => command,
+    };
+    let hide = |arg: clap::Arg| if of_run.contains(arg.get_id()) { arg.hide(true) } else { arg };
+    with_examples(Cli::command()).mut_subcommands(|verb| {
+        if !MULTI_RUN_COMMANDS.contains(&verb.get_name()) {
+            return with_examples(verb);
+        }
+        with_examples(verb).mut_args(hide).after_help(
+            "This command also accepts the run options that it can apply; see loadgen --help.",
+        )
     })
+}
+
+/// The short help that the line requests with `-h`, if its command has one.
+fn requested_short_help(root: &clap::Command, words: &[String]) -> Option<String> {
+    words
+        .iter()
+        .find(|word| ["-h", "--help"].contains(&word.as_str()))
+        .filter(|word| *word == "-h")?;
+    let mut command = root;
+    for word in &words[1..] {
+        let Some(subcommand) = command.find_subcommand(word) else { break };
+        command = subcommand;
+    }
+    short_help::of(command)
 }
 
 /// Writes the completion script for `shell` to standard output.
@@ -122,7 +130,11 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Fai
     let matched = matched.inspect(|matches| given::record(&command, matches, &words));
     let cli = matched.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| {
         if !error.use_stderr() {
-            let _ = error.print();
+            let is_help = error.kind() == clap::error::ErrorKind::DisplayHelp;
+            match requested_short_help(&command, &words).filter(|_| is_help) {
+                Some(text) => print_lines(&text),
+                None => drop(error.print()),
+            }
             std::process::exit(0);
         }
         expanded.failure(&command, &error)

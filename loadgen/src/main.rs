@@ -19,6 +19,7 @@ mod report;
 mod run;
 mod secure_channel;
 mod session;
+mod short_help;
 mod statistics;
 mod terminal;
 mod verdict;
