@@ -199,7 +199,7 @@ impl Need {
                 "a run with --num-records has no fixed length; use --duration",
             ),
             Consumers => (run.consumer_count() > 0, "the run has no consumers; raise --consumers"),
-            PollCommits => (run.commit_every_poll, "only --commit-every-poll counts polls"),
+            PollCommits => (run.commits_every_poll(), "only --commit-every-poll counts polls"),
             // The default number of consumers depends on the partitions of an existing topic.
             SeveralConsumers => (
                 run.consumer_count() > 1 || (run.consumers.is_none() && run.topic.is_some()),

@@ -309,8 +309,9 @@ pub(crate) struct Args {
     /// Maximum time that a rebalance waits for consumers to rejoin
     #[arg(long, default_value_t = 60_000, value_parser = clap::value_parser!(i32).range(1..), help_heading = "Consumers")]
     pub(crate) max_poll_interval_ms: i32,
-    /// Interval between offset commits. Consumers also commit at each rebalance and at the end
-    #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u64).range(1..), help_heading = "Consumers")]
+    /// Interval between offset commits. 0 commits after every poll. Consumers also commit at each
+    /// rebalance and at the end
+    #[arg(long, default_value_t = 5000, help_heading = "Consumers")]
     pub(crate) auto_commit_interval_ms: u64,
     /// Commit offsets after each poll that returns records, as the OpenMessaging Benchmark does
     #[arg(long, help_heading = "Consumers")]
@@ -534,6 +535,19 @@ impl Args {
     pub(crate) fn record_delay_ns(&self) -> u64 {
         self.consume_rate
             .map_or(self.consumer_delay.as_nanos() as u64, |rate| (1e9 / rate).round() as u64)
+    }
+
+    /// Whether consumers commit after each poll that returns records.
+    pub(crate) fn commits_every_poll(&self) -> bool {
+        self.commit_every_poll || self.auto_commit_interval_ms == 0
+    }
+
+    /// The longest time between two offset commits. With an interval of 0, Kafka's consumer also
+    /// commits after an empty poll, which takes 100 ms in the OpenMessaging Benchmark.
+    pub(crate) fn commit_interval(&self) -> Duration {
+        Duration::from_millis(
+            Some(self.auto_commit_interval_ms).filter(|ms| *ms > 0).unwrap_or(100),
+        )
     }
 
     /// Whether records are sent in transactions.

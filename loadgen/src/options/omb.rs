@@ -16,6 +16,7 @@ const SECTIONS: [&str; 3] = ["commonConfig", "consumerConfig", "producerConfig"]
 /// A driver property from a fork of the OpenMessaging Benchmark: the minimum time between two
 /// offset commits.
 const COMMIT_LINGER: &str = "offsetCommitLingerMs";
+const AUTO_COMMIT_INTERVAL: &str = "auto.commit.interval.ms";
 /// The limit of `--producers` and `--consumers`.
 const CLIENTS_MAX: u64 = 100_000;
 /// Fields of the benchmark and its forks that do not change the load.
@@ -265,7 +266,12 @@ fn upstream_defaults(pairs: &mut Pairs) -> Translation {
         (_, Some(ms)) => to.set("auto-commit-interval-ms", ms),
         (_, None) => to.flags.push("--commit-every-poll".to_owned()),
     }
-    pairs.retain(|(name, _)| name != COMMIT_LINGER);
+    let is_manual = value("enable.auto.commit").as_deref() == Some("false");
+    if is_manual && value(AUTO_COMMIT_INTERVAL).is_some() {
+        to.notes
+            .push(format!("{AUTO_COMMIT_INTERVAL} has no effect with enable.auto.commit=false"));
+    }
+    pairs.retain(|(name, _)| name != COMMIT_LINGER && !(is_manual && name == AUTO_COMMIT_INTERVAL));
     to
 }
 
@@ -347,6 +353,21 @@ mod tests {
         let secured = "commonConfig: |\n  security.protocol=SASL_SSL\n  group.id=a\n";
         assert!(flags(secured).ends_with("--command-config=driver:d.yaml"));
         assert_eq!(security(secured).unwrap(), [("security.protocol".into(), "SASL_SSL".into())]);
+    }
+
+    #[test]
+    fn auto_commit_interval_of_zero_commits_after_every_poll() {
+        for (others, every_poll) in [
+            ("", true),
+            ("enable.auto.commit=true", true),
+            ("enable.auto.commit=false", true),
+            ("enable.auto.commit=false\n  offsetCommitLingerMs=5000", false),
+        ] {
+            let text = format!("consumerConfig: |\n  auto.commit.interval.ms=0\n  {others}\n");
+            let flags = driver(&text).unwrap().flags.into_iter().map(Into::into);
+            let args = crate::options::flags::parse_run(flags).unwrap();
+            assert_eq!(args.commits_every_poll(), every_poll, "{text}");
+        }
     }
 
     fn read(text: &str) -> Result<Translation, String> {

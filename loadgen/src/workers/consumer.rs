@@ -312,7 +312,7 @@ impl Consumer {
         let mut is_ready = member.is_settled().await;
         self.progress.members_ready.fetch_add(u64::from(is_ready), Relaxed);
         let beat_every = member.heartbeat_interval();
-        let commit_every = Duration::from_millis(self.args.auto_commit_interval_ms);
+        let commit_every = self.args.commit_interval();
         let (mut beat_at, mut commit_at) = (clock::now() + beat_every, clock::now() + commit_every);
         let wait_ms = u64::try_from(self.args.fetch_max_wait_ms).unwrap_or(0);
         let timeout = Duration::from_millis(self.args.request_timeout_ms.saturating_add(wait_ms));

@@ -228,7 +228,7 @@ impl Consumer {
             let fetched = self.fetch_once(&mut fetcher, now, outcome, all).await;
             all.waiting_since[number].set(None);
             match fetched {
-                Ok(records @ 1..) if self.args.commit_every_poll => {
+                Ok(records @ 1..) if self.args.commits_every_poll() => {
                     self.count_polls(records, outcome, all).await;
                 }
                 Ok(_) => {}
