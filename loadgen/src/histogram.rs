@@ -152,7 +152,7 @@ impl Latency {
     /// Returns the latency at a percentile in milliseconds, at the same rank as HdrHistogram's
     /// tools. The quantile is rounded down, because in floating point 99.9 / 100 is slightly above
     /// 0.999, which would select the next rank.
-    fn at_percentile(&self, percentile: f64) -> f64 {
+    pub(crate) fn at_percentile(&self, percentile: f64) -> f64 {
         self.inner().value_at_quantile((percentile / 100.0).next_down()) as f64 / 1e6
     }
 

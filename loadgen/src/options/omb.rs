@@ -275,6 +275,12 @@ fn upstream_defaults(pairs: &mut Pairs) -> Translation {
     to
 }
 
+/// The `name` of a workload or driver file, which labels the benchmark's charts.
+pub(super) fn name(text: &str) -> Option<String> {
+    let mut fields = Fields(serde_saphyr::from_str(text).ok()?);
+    fields.text("name").ok()?.filter(|name| !name.is_empty())
+}
+
 /// The TLS and SASL settings in an OpenMessaging Benchmark driver file.
 pub(super) fn security(text: &str) -> Result<Pairs, String> {
     let (mut fields, mut pairs) = (Fields::parse(text, &environment)?, Pairs::new());

@@ -62,13 +62,17 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
     for flag in FILES.into_iter().filter(|flag| given::find(command, &flag[2..]).is_some()) {
         for path in files_of(&args, flag) {
             let file = format!("{flag} {path}");
-            let translation = text_file::read(&path).and_then(|text| match flag {
+            let text = text_file::read(&path).map_err(|why| format!("{file}: {why}"))?;
+            let translation = match flag {
                 "--scenario" => of_toml(&text, command),
                 "--driver" => omb::driver(&text, &path),
                 _ => omb::workload(&text, Path::new(&path), command.get_name() == "search"),
-            });
-            let Translation { flags, notes } =
+            };
+            let Translation { mut flags, notes } =
                 translation.map_err(|why| format!("{file}: {why}"))?;
+            if flag != "--scenario" {
+                flags.extend(omb::name(&text).map(|name| format!("--tag={}={name}", &flag[2..])));
+            }
             for note in notes {
                 status!("loadgen: {file}: {note}");
             }
@@ -321,6 +325,7 @@ mod tests {
             "--rate=50000",
             "--duration=15m",
             "--compressibility=0.5",
+            "--tag=workload=1 topic 16 partitions",
         ] {
             assert!(line.contains(flag), "{flag}: {line}");
         }

@@ -3,5 +3,6 @@
 pub(crate) mod assertions;
 pub(crate) mod error_codes;
 pub(crate) mod outcome;
+pub(crate) mod periods;
 pub(crate) mod reason;
 pub(crate) mod result;

@@ -2,6 +2,7 @@
 
 use crate::histogram::{Latency, PERCENTILES};
 use crate::redaction;
+use crate::verdict::periods::Periods;
 use crate::verdict::reason::Reason;
 use model::text::{REDACTED, is_secret_name, redacted};
 use properties::text_file;
@@ -749,6 +750,9 @@ pub(crate) struct Heat {
     pub(crate) produce: Vec<(f64, Vec<u64>)>,
     /// The same for the end-to-end latency.
     pub(crate) end_to_end: Vec<(f64, Vec<u64>)>,
+    /// The latencies for `omb.json`, which `result.json` does not store.
+    #[serde(skip)]
+    pub(crate) periods: Periods,
 }
 
 /// An objective and whether the run met it.

@@ -126,7 +126,7 @@ impl Accumulator {
             self.generated += 1;
             burst += 1;
         }
-        outcome.lateness.record_run(&mut self.late_run);
+        outcome.lateness_interval.record_run(&mut self.late_run);
         outcome.raw_bytes += bytes_made;
         (clock::now(), next_due, burst)
     }
@@ -212,9 +212,9 @@ impl Accumulator {
             if !producer.args.without_timing {
                 let late = now.since(planned);
                 if self.held_back {
-                    outcome.held_back.record(late, 1);
+                    outcome.held_back_interval.record(late, 1);
                 } else {
-                    outcome.lateness.record_next(&mut self.late_run, late);
+                    outcome.lateness_interval.record_next(&mut self.late_run, late);
                 }
             }
             outcome.sent += 1;
@@ -272,8 +272,8 @@ impl Accumulator {
             // Attribute the delay to the cluster or to the generator, as for records that were
             // sent.
             let late = match self.held_back {
-                true => &mut outcome.held_back,
-                false => &mut outcome.lateness,
+                true => &mut outcome.held_back_interval,
+                false => &mut outcome.lateness_interval,
             };
             late.record_lower_bound(now.since(due), records);
         }

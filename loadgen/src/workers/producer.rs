@@ -52,6 +52,9 @@ pub(crate) struct ProducerOutcome {
     /// The delay from a record's scheduled send time until it entered its batch, while the buffers
     /// were full or the producer caught up afterwards. It is attributed to the cluster.
     pub(crate) held_back: Latency,
+    /// The delays since the last per-second report, which adds them to `lateness` and `held_back`.
+    pub(super) lateness_interval: Latency,
+    pub(super) held_back_interval: Latency,
     /// The time from a batch's first record to its request, which includes linger and client-side
     /// queueing.
     pub(crate) queue: Latency,

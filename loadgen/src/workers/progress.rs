@@ -63,6 +63,8 @@ impl Window {
 pub(crate) enum Kind {
     Produce,
     EndToEnd,
+    /// The time from a record's scheduled send time until it entered its batch.
+    PublishDelay,
 }
 
 /// One worker's measurements for one second.

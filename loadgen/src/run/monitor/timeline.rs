@@ -73,7 +73,12 @@ impl Timeline {
     /// records.
     pub(super) fn close(&mut self, second: u64, period: Period) -> [Latency; 2] {
         let (mut measured, mut all): ([Latency; 2], [Latency; 2]) = Default::default();
+        let mut delay = Latency::default();
         for interval in self.waiting.extract_if(.., |interval| interval.second <= second) {
+            if interval.kind == Kind::PublishDelay {
+                delay.add(&interval.latency);
+                continue;
+            }
             let kind = usize::from(interval.kind == Kind::EndToEnd);
             measured[kind].add(&interval.latency);
             all[kind].add(&interval.warmup);
@@ -82,6 +87,7 @@ impl Timeline {
             }
         }
         let end_s = (period.to.since(period.origin) as f64 / 1e9).ceil();
+        self.heat.periods.add(end_s as u64, [&measured[0], &delay, &measured[1]]);
         let columns = [&mut self.heat.produce, &mut self.heat.end_to_end];
         let totals = [&mut self.produce, &mut self.e2e];
         for (kind, latency) in measured.iter().enumerate().filter(|(_, one)| one.count() > 0) {

@@ -182,7 +182,14 @@ impl BatchSender {
         };
         outcome.ack.add(&interval.latency);
         outcome.warmup_ack.add(&interval.warmup);
-        if !interval.is_empty() {
+        let mut latency = std::mem::take(&mut outcome.lateness_interval);
+        let held_back = std::mem::take(&mut outcome.held_back_interval);
+        outcome.lateness.add(&latency);
+        outcome.held_back.add(&held_back);
+        latency.add(&held_back);
+        let (warmup, errors) = Default::default();
+        let delay = Interval { kind: Kind::PublishDelay, second, latency, warmup, errors };
+        for interval in [interval, delay].into_iter().filter(|one| !one.is_empty()) {
             let _ = self.producer.intervals.send(interval);
         }
     }
