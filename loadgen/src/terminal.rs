@@ -3,9 +3,9 @@
 
 use model::text::printable;
 use ratatui::text::Span;
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io::Write as _;
-use std::sync::{Mutex, PoisonError};
 
 /// The size of a standard terminal. One of its 24 rows is left for the shell's prompt.
 pub(crate) const COLUMNS: usize = 80;
@@ -23,11 +23,13 @@ pub(crate) fn print_status(line: &str) {
     let _ = writeln!(std::io::stderr(), "{}", printable(line));
 }
 
-/// Writes a warning to standard error unless it was already written. An experiment parses the same
-/// options again for each of its runs.
+/// Writes a warning to standard error unless this thread already wrote it. An experiment parses the
+/// same options again for each of its runs.
 pub(crate) fn warn_once(warning: &str) {
-    static WRITTEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    if WRITTEN.lock().unwrap_or_else(PoisonError::into_inner).insert(warning.to_owned()) {
+    thread_local! {
+        static WRITTEN: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
+    }
+    if WRITTEN.with_borrow_mut(|written| written.insert(warning.to_owned())) {
         print_status(&format!("loadgen: warning: {warning}"));
     }
 }
