@@ -104,6 +104,12 @@ impl BatchSender {
         frame: &[u8],
         version: i16,
     ) -> Result<(), String> {
+        if self.producer.args.acks.code() == 0 {
+            // Only the request of `request_confirmations` has a response.
+            lane.in_flight.borrow_mut().clear();
+            self.changed.notify();
+            return Ok(());
+        }
         let now = clock::now();
         let malformed = |error| format!("malformed produce response: {error}");
         let (_, body) = read_response_header(frame, ApiKey::Produce, version).map_err(malformed)?;

@@ -87,6 +87,25 @@ impl BatchSender {
         Ok(())
     }
 
+    /// With `acks=0`, asks each leader for a response. A broker handles a connection's requests in
+    /// order, so the response shows that a missing record is lost and not merely late.
+    pub(in crate::workers) fn request_confirmations(&self) {
+        let (args, lanes) = (&self.producer.args, self.lanes.borrow().clone());
+        for lane in lanes.iter().filter(|_| args.acks.code() == 0 && args.consumer_count() > 0) {
+            let mut out = Vec::new();
+            let Some(socket) = lane.link.borrow_mut().as_mut().map(|link| {
+                link.connection.begin(&mut out, ApiKey::ApiVersions, 0);
+                Rc::clone(&link.connection.socket)
+            }) else {
+                continue;
+            };
+            finish_frame(&mut out, 0, 0);
+            let request = InFlight { sent_at: clock::now(), batches: Vec::new() };
+            lane.in_flight.borrow_mut().push_back(request);
+            spawn(async move { drop(socket.send(&mut vec![SharedBytes::copy_of(&out)]).await) });
+        }
+    }
+
     /// Closes the connection to one leader, and retries or fails its in-flight batches. The broker
     /// may or may not have stored them.
     fn disconnect(&self, lane: &Lane, why: &str) {
