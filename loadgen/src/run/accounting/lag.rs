@@ -7,6 +7,7 @@ use super::outstanding::{Pending, Stage};
 use crate::report::csv;
 use crate::report::output::AppendFile;
 use crate::statistics::theil_sen;
+use crate::terminal::warn_once;
 use crate::verdict::result::{GroupLag, PartitionFound, PlaceLag};
 use crate::workers::events::Stream;
 use crate::workers::layout::Layout;
@@ -20,6 +21,7 @@ use std::time::Duration;
 
 /// The maximum number of (group, partition) pairs for which samples are written to `lag.csv`.
 const PLACES_WRITTEN_MAX: usize = 2_000;
+const INTERVAL_MIN: Duration = Duration::from_millis(1);
 /// The number of partitions whose lag the report draws.
 const PLACES_SHOWN: usize = 5;
 
@@ -55,13 +57,16 @@ pub(crate) struct LagSamples {
 
 impl LagSamples {
     pub(super) fn new(job: &Job, groups: usize, dir: &Path) -> Self {
+        if job.args.lag_interval < INTERVAL_MIN && groups > 0 {
+            warn_once("loadgen samples the lag at most every 1ms; raise --lag-interval to that");
+        }
         let is_written = job.layout.slots() * job.args.groups as usize <= PLACES_WRITTEN_MAX;
         let mut csv = is_written.then(|| AppendFile::new(dir.join("lag.csv")));
         if let Some(csv) = &mut csv {
             csv.append(b"at_s,group,topic,partition,end_offset,position,committed\n");
         }
         Self {
-            interval: job.args.lag_interval,
+            interval: job.args.lag_interval.max(INTERVAL_MIN),
             groups,
             layout: Arc::clone(&job.layout),
             progress: Arc::clone(&job.progress),

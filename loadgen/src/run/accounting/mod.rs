@@ -19,6 +19,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+/// The number of checkpoints after which the accounting forgets committed records.
+const SHRINK_EVERY: i64 = 16;
+
 /// The numbers of records that have completed each step.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Counts {
@@ -45,6 +48,8 @@ pub(crate) struct Accounting {
     origin: Nanos,
     per_sample: i64,
     next_checkpoint: i64,
+    /// The time of the last checkpoint.
+    reached: Nanos,
     /// Whether a worker was lost, after which no lag is known.
     pub(crate) is_incomplete: bool,
     pub(crate) history: History,
@@ -56,7 +61,7 @@ impl Accounting {
     pub(crate) fn new(job: &Job, dir: &Path) -> Self {
         let (args, origin) = (&job.args, job.progress.window().start());
         let groups = if args.consumer_count() == 0 { 0 } else { args.groups as usize };
-        let history = History::new(args, groups);
+        let (history, lag) = (History::new(args, groups), LagSamples::new(job, groups, dir));
         let mut accounting = Self {
             progress: Arc::clone(&job.progress),
             groups,
@@ -65,11 +70,12 @@ impl Accounting {
             seconds: Vec::new(),
             streams: Streams::new(),
             origin,
-            per_sample: args.lag_interval.div_duration_f64(history.step).ceil().max(1.0) as i64,
+            per_sample: lag.interval.div_duration_f64(history.step).ceil().max(1.0) as i64,
             next_checkpoint: 0,
+            reached: Nanos(0),
             is_incomplete: false,
             history,
-            lag: LagSamples::new(job, groups, dir),
+            lag,
         };
         while accounting.time_of(accounting.next_checkpoint) > job.progress.starts_at() {
             accounting.next_checkpoint -= 1;
@@ -109,8 +115,15 @@ impl Accounting {
         self.progress.end_of(self.seconds.len() as u64 + 1)
     }
 
+    /// Both ends of the measurement are checkpoints too.
+    fn next_checkpoint_time(&self) -> Nanos {
+        let window = self.progress.window();
+        let ends = [window.start(), window.end()].into_iter().filter(|at| *at > self.reached);
+        ends.fold(self.time_of(self.next_checkpoint), Nanos::min)
+    }
+
     fn next_due(&self) -> Nanos {
-        self.time_of(self.next_checkpoint).min(self.next_second_end())
+        self.next_checkpoint_time().min(self.next_second_end())
     }
 
     /// Takes the counts of the seconds and checkpoints up to `until`. Returns when the next is due.
@@ -118,9 +131,9 @@ impl Accounting {
         while self.next_second_end() <= until {
             self.seconds.push(self.counts);
         }
-        while self.time_of(self.next_checkpoint) <= until {
-            let (at, window) = (self.time_of(self.next_checkpoint), self.progress.window());
-            let is_measured = at + self.history.step > window.start() && at <= window.end();
+        while self.next_checkpoint_time() <= until {
+            let (at, window) = (self.next_checkpoint_time(), self.progress.window());
+            let is_measured = (window.start()..=window.end()).contains(&at);
             if is_measured && !self.is_incomplete {
                 let wait = |pending: Pending| GroupWait {
                     records: pending.records,
@@ -129,11 +142,15 @@ impl Accounting {
                 let groups = self.unprocessed().into_iter().map(wait).collect();
                 self.history.push(Checkpoint::new(at, self.counts.acknowledged, groups));
             }
+            self.reached = at;
+            if at < self.time_of(self.next_checkpoint) {
+                continue;
+            }
             if self.next_checkpoint % self.per_sample == 0 && self.groups > 0 && !self.is_incomplete
             {
                 self.lag.sample(at, &self.streams);
             }
-            if is_measured || self.next_checkpoint % 16 == 0 {
+            if self.next_checkpoint % SHRINK_EVERY == 0 {
                 self.streams.values_mut().for_each(|stream| stream.shrink(at));
             }
             self.next_checkpoint += 1;
