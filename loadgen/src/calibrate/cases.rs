@@ -110,14 +110,14 @@ fn stalled(_: &Counts) -> Truth {
     [under("latency.produce", &tail), under("latency.end_to_end", &tail)].concat()
 }
 
-/// The expected figures when the consumers read at half of the produce rate. The last lag sample of
-/// the measurement is at 4.75 s.
+/// The expected figures when the consumers read at half of the produce rate. The lag is sampled from
+/// 0.25 s to 5 s.
 fn lagging(_: &Counts) -> Truth {
     let lag = [
-        ("max_records", 2375.0),
-        ("max_partition_records", 1187.0),
-        ("mean_records", 1250.0),
-        ("max_time_ms", 2375.0),
+        ("max_records", 2500.0),
+        ("max_partition_records", 1250.0),
+        ("mean_records", 1312.0),
+        ("max_time_ms", 2500.0),
         ("slope_per_s.0", 500.0),
     ];
     [
@@ -145,7 +145,7 @@ pub(super) fn all() -> Vec<Case> {
         truth,
     };
     let wide = "--max-in-flight 1000";
-    let slow = "--consume-rate 250 --max-partition-fetch-bytes 16000 --lag-interval 250ms";
+    let slow = "--consume-rate 250 --lag-interval 250ms";
     let lost: fn(&Counts) -> Truth =
         |link| under("verification", &[("lost", count(&link.lost_records))]);
     let unthrottled = format!("{NARROW} --rate max --buffer-memory 500000 --warmup 1s");

@@ -167,6 +167,7 @@ fn uncommon_options(result: &RunResult) -> String {
 /// throttling.
 pub(crate) fn verdict(result: &RunResult) -> &str {
     match result.outcome() {
+        Outcome::Passed if has_slow_consumers(result) => "fine, but the consumers fell behind",
         Outcome::Overloaded => "THE CLUSTER DID NOT KEEP UP",
         Outcome::Throttled => "A QUOTA LIMITED THE RUN",
         Outcome::VerificationFailed => "RECORDS LOST, DUPLICATED, REORDERED OR CORRUPT",
@@ -207,6 +208,7 @@ pub(crate) fn findings(result: &RunResult) -> Vec<Finding> {
     let failures = (verification_failure(result).into_iter())
         .chain(errors)
         .chain(shortfall(result))
+        .chain(undelivered(result))
         .chain(undrained(result))
         .map(|text| Finding { text, is_failure: true });
     let circumstances = (throttling("produce", result.throttle.produce).into_iter())
@@ -263,7 +265,8 @@ fn shortfall(result: &RunResult) -> Option<String> {
         String::new()
     };
     if result.reason(Cause::RateNotReached).is_none() {
-        return Some(advice.trim_start().to_owned()).filter(|text| !text.is_empty());
+        let is_given = !advice.is_empty() && !result.only_consumers_fell_behind();
+        return is_given.then(|| advice.trim_start().to_owned());
     }
     Some(format!(
         "The cluster acknowledged {} of the {} records/s offered ({:.1} %), so the latencies include \
@@ -283,25 +286,35 @@ fn undrained(result: &RunResult) -> Option<String> {
     is_explained.then(|| text.to_owned())
 }
 
-/// The finding that consumers fell behind the producers. It does not fail the run, because slow
-/// consumers can be the run's purpose.
+/// The finding that the lag grew although no option asked for that, which fails the run.
+fn undelivered(result: &RunResult) -> Option<String> {
+    let reason = result.reason(Cause::ConsumersBehind).filter(|_| result.cluster_fell_behind())?;
+    Some(format!(
+        "The {reason}. If more --consumers or a larger --max-partition-fetch-bytes do not help, the \
+         cluster or the network is the limit."
+    ))
+}
+
+/// Whether the lag grew in a run that this does not fail, because slow or late consumers are its
+/// purpose or because it has no target rate.
+fn has_slow_consumers(result: &RunResult) -> bool {
+    let has_backlog = result.backlog.is_some() || result.cold_reads.is_some();
+    result.has_growing_lag() && !has_backlog && result.reason(Cause::ConsumersBehind).is_none()
+}
+
 pub(super) fn slow_consumers(result: &RunResult) -> Option<String> {
-    const KEPT_UP: f64 = 0.9;
-    const LAG_MS_MIN: f64 = 500.0;
-    let (throughput, groups) = (&result.throughput, &result.lag.groups);
-    let each = throughput.consumed_per_s / groups.len().max(1) as f64;
-    let is_slow = each < KEPT_UP * throughput.acknowledged_per_s
-        && result.latency.end_to_end.p90_ms.is_some_and(|ms| ms > LAG_MS_MIN);
-    let is_growing = groups.iter().any(|group| group.trend == "growing");
-    (!groups.is_empty() && (is_slow || is_growing) && result.backlog.is_none()).then(|| {
-        format!(
-            "The consumers fell behind: a group read {} of {} records/s, so the end-to-end latencies \
-             include a growing lag. If more --consumers or a larger --max-partition-fetch-bytes do \
-             not help, the cluster or the network is the limit.",
-            thousands(each),
-            thousands(throughput.acknowledged_per_s)
-        )
-    })
+    let acknowledged = result.throughput.acknowledged_per_s;
+    let growth = result.lag.groups.iter().filter_map(|group| group.growth_per_s).reduce(f64::max);
+    // Results of earlier releases have only the rate of all groups together.
+    let slowest = growth.map(|growth| (acknowledged - growth).max(0.0));
+    let slowest =
+        slowest.or(result.consumed_per_group_s()).filter(|_| has_slow_consumers(result))?;
+    Some(format!(
+        "The consumers fell behind: a group read {} of {} records/s, so the end-to-end latencies \
+         include a growing lag.",
+        thousands(slowest),
+        thousands(acknowledged)
+    ))
 }
 
 fn throttling(api: &str, throttle: ThrottleFound) -> Option<String> {
