@@ -5,7 +5,7 @@ use model::text::printable;
 use ratatui::text::Span;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::io::Write as _;
+use std::io::Write;
 
 /// The size of a standard terminal. One of its 24 rows is left for the shell's prompt.
 pub(crate) const COLUMNS: usize = 80;
@@ -20,7 +20,15 @@ macro_rules! status {
 pub(crate) use status;
 
 pub(crate) fn print_status(line: &str) {
-    let _ = writeln!(std::io::stderr(), "{}", printable(line));
+    write_line(std::io::stderr(), line);
+}
+
+fn write_line(mut stream: impl Write, line: &str) {
+    match cfg!(test) {
+        // The test harness captures only what this macro prints.
+        true => println!("{}", printable(line)),
+        false => drop(writeln!(stream, "{}", printable(line))),
+    }
 }
 
 /// Writes a warning to standard error unless this thread already wrote it. An experiment parses the
@@ -36,7 +44,7 @@ pub(crate) fn warn_once(warning: &str) {
 
 /// Writes one line to standard output, with control characters escaped.
 pub(crate) fn print_line(line: &str) {
-    let _ = writeln!(std::io::stdout(), "{}", printable(line));
+    write_line(std::io::stdout(), line);
 }
 
 /// Writes several lines to standard output. The caller escapes line breaks within names.

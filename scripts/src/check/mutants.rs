@@ -45,7 +45,10 @@ struct Mutant {
 
 /// The name of the test that runs the seeds of a simulation.
 pub(crate) fn main_test(simulation: &str) -> String {
-    format!("{simulation}::{simulation}_guarantees_hold")
+    match simulation {
+        "loadgen" => "calibrate::simulation::figures_and_verdicts_match_the_ledger".to_owned(),
+        _ => format!("{simulation}::{simulation}_guarantees_hold"),
+    }
 }
 
 const LIST: &str = "engine/testing/sim/mutants.toml";

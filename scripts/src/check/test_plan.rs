@@ -45,7 +45,7 @@ const QUICK: [&str; 8] = [
 /// The number of additional seeds that each simulation runs in one batch. Each is below the
 /// simulation's default number of seeds; with at least the default, a simulation also asserts how
 /// often every kind of fault occurred.
-const SEEDS: [(&str, u64); 10] = [
+const SEEDS: [(&str, u64); 11] = [
     ("quorum", 2),
     ("tiered", 1),
     ("bucket", 2),
@@ -56,6 +56,7 @@ const SEEDS: [(&str, u64); 10] = [
     ("node", 40),
     ("groups", 60),
     ("consumers", 60),
+    ("loadgen", 4),
 ];
 
 /// The arguments of cargo that build what `cargo test` builds, and the criterion benchmarks.

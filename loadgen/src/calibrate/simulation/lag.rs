@@ -23,8 +23,7 @@ impl Oracle<'_> {
         let none = Bounds(0.0, 0.0);
         let partitions = self.scenario.topics * self.scenario.partitions;
         let mut pending = Pending { by_partition: vec![none; partitions], age: none, wait: none };
-        // Without acknowledgements, or where the cluster lost records and reused their offsets,
-        // the order of the log is not that in which loadgen knows the records.
+        // A lost record stops counting once the group has passed the offset that it was promised.
         let is_stored = |record: &Record| record.offset.is_some();
         for (record, steps) in self.records() {
             let (acknowledged, done) = (steps.acknowledged, done(steps));
@@ -95,6 +94,14 @@ impl Oracle<'_> {
                 [] => self.equal(&format!("{path}/{name}"), Value::Null),
                 _ => self.within(&format!("{path}/{name}"), bounds),
             }
+        }
+        let growth = self.unprocessed(group, self.window.1 + 1e-4).records();
+        let growth = growth.minus(self.unprocessed(group, self.window.0 + 1e-4).records());
+        if self.acknowledged_in(self.window).0 > 0.0 {
+            self.within(
+                &format!("{path}/growth_per_s"),
+                growth.map(|records| records / self.scenario.duration),
+            );
         }
         if times.len() < 8 {
             return self.equal(&format!("{path}/slope_per_s"), Value::Null);
@@ -167,16 +174,13 @@ impl Oracle<'_> {
             }
         }
         for (rank, place) in self.reported("lag/worst").as_array().unwrap().iter().enumerate() {
-            let topic = place["topic"].as_str().unwrap().split('-').nth(2);
-            let first =
-                topic.map_or(0, |number| number.parse().unwrap()) * self.scenario.partitions;
-            let [group, partition] =
-                ["group", "partition"].map(|name| place[name].as_u64().unwrap() as usize);
+            let (group, partition) =
+                (place["group"].as_u64().unwrap() as usize, self.partition_of(place));
             let path = format!("lag/worst/{rank}");
             for (index, point) in place["points"].as_array().unwrap().iter().enumerate().step_by(3)
             {
                 let at = self.window.0 + 1e-4 + point[0].as_f64().unwrap();
-                let lag = self.unprocessed(group, at).by_partition[first + partition];
+                let lag = self.unprocessed(group, at).by_partition[partition];
                 self.within(&format!("{path}/points/{index}/1"), lag);
             }
             self.within(&format!("{path}/group"), Bounds(0.0, self.scenario.groups as f64 - 1.0));

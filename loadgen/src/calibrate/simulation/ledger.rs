@@ -98,6 +98,7 @@ pub(super) struct Ledger {
     pub(super) batches: u64,
     pub(super) batch_bytes: u64,
     pub(super) retries: u64,
+    pub(super) retried_records: u64,
     /// The periods in which loadgen was suspended.
     pub(super) pauses: Vec<(f64, f64)>,
 }

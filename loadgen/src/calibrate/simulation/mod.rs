@@ -14,6 +14,7 @@ mod stub;
 mod verdict;
 mod world;
 
+use crate::calibrate::figures;
 use oracle::{Oracle, Report};
 use scenario::{Cluster, Period, Scenario, Stalled};
 use serde_json::Value;
@@ -70,12 +71,21 @@ impl Report {
 }
 
 #[test]
-fn figures_and_verdicts_match_the_ledger_of_a_simulated_cluster() {
+fn figures_and_verdicts_match_the_ledger() {
     let add = |all: &mut Report, one: &Report| all.checked.extend(one.checked.iter().cloned());
     let one = |seed| check(seed, &Scenario::of_seed(seed)).1;
-    let (all, is_complete) = testkit::seeds::run_seeds("loadgen", SEEDS, one, add);
+    let (mut all, is_complete) = testkit::seeds::run_seeds("loadgen", SEEDS, one, add);
     if is_complete {
-        println!("{:?}", all.checked);
+        // No seed has the 10,000 records that a p99.9 needs.
+        add(
+            &mut all,
+            &check(
+                1,
+                &Scenario { rate: 1000.0, groups: 3, lag_interval: 2.0, ..Scenario::plain() },
+            )
+            .1,
+        );
+        figures::assert_simulation_checks(&all.checked);
     }
 }
 
@@ -128,4 +138,12 @@ fn a_full_link_is_an_overload_and_a_small_window_is_a_limit_of_loadgen() {
         check(1, &Scenario { max_in_flight: 1, ..full }).0["own_limit"],
         "in_flight_requests"
     );
+}
+
+#[test]
+fn unacknowledged_records_that_a_stalled_broker_stores_late_are_not_lost() {
+    let stall = Some((Stalled::Produce, Period::once(3.5, 3.0)));
+    let (result, _) =
+        check(1, &Scenario { acks: "0", ..with(Cluster { stall, ..plain_cluster() }) });
+    assert_eq!(result["verification"]["complete"], true);
 }

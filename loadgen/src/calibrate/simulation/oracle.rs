@@ -101,6 +101,13 @@ impl<'r> Oracle<'r> {
         self.require(path, is_right, value);
     }
 
+    /// Requires null, which does not count as a check of the figure.
+    fn absent(&mut self, path: &str) {
+        if !self.reported(path).is_null() {
+            self.require(path, false, "null");
+        }
+    }
+
     pub(super) fn records(&self) -> impl Iterator<Item = (&'r Record, &Steps)> {
         self.ledger.records.iter().zip(&self.steps)
     }
@@ -165,6 +172,7 @@ impl<'r> Oracle<'r> {
         self.check_latencies();
         self.check_own_delay();
         self.check_series();
+        self.check_errors();
         self.check_verification();
         self.check_lag();
         self.check_verdict();
@@ -318,7 +326,7 @@ impl<'r> Oracle<'r> {
         let count = sum(samples.iter().map(|one| one.1));
         let needed = if share == 0.5 || share == 1.0 { 1.0 } else { 10.0 / (1.0 - share) };
         if count.1 < needed - 0.5 {
-            self.equal(path, Value::Null);
+            self.absent(path);
         } else if count.0 > needed + 0.5 {
             self.within(path, quantile(samples, share));
         }
@@ -417,6 +425,53 @@ impl<'r> Oracle<'r> {
         }
     }
 
+    /// Each range of lost records starts with a record that the stub lost.
+    fn check_anomalies(&mut self) {
+        for (index, anomaly) in
+            self.reported("verification/anomalies").as_array().unwrap().iter().enumerate()
+        {
+            let number = |name: &str| anomaly[name].as_u64().unwrap_or(u64::MAX);
+            let (partition, first) = (self.partition_of(anomaly), number("sequence"));
+            let is_lost = |sequence| {
+                let record =
+                    self.ledger.known.get(&(partition, number("producer") as u32, sequence));
+                record
+                    .map(|at| &self.ledger.records[*at])
+                    .is_some_and(|one| one.offset.is_none() && !one.is_rejected)
+            };
+            let is_right = (first..first + number("records")).all(is_lost)
+                && number("group") < self.scenario.groups as u64;
+            for name in ["group", "partition", "producer", "sequence", "records"]
+                .into_iter()
+                .filter(|_| anomaly["kind"] == "lost")
+            {
+                self.require(
+                    &format!("verification/anomalies/{index}/{name}"),
+                    is_right,
+                    "lost records",
+                );
+            }
+        }
+    }
+
+    /// The index among the run's partitions of the one that an object names.
+    pub(super) fn partition_of(&self, object: &Value) -> usize {
+        let topic = object["topic"].as_str().unwrap().split('-').nth(2);
+        let first = topic.map_or(0, |number| number.parse().unwrap()) * self.scenario.partitions;
+        first + object["partition"].as_u64().unwrap() as usize
+    }
+
+    fn check_errors(&mut self) {
+        let rejected =
+            self.ledger.records.iter().filter(|record| record.is_rejected).count() as u64;
+        for path in ["errors", "error_codes"] {
+            let counts = self.reported(path).as_object().unwrap().values();
+            let total: u64 = counts.map(|count| count.as_u64().unwrap()).sum();
+            let expected = rejected + self.ledger.retried_records;
+            self.require(path, total == expected, expected);
+        }
+    }
+
     fn check_verification(&mut self) {
         if self.scenario.consumers == 0 || !self.has_drained() {
             return self.equal("verification/complete", false);
@@ -424,7 +479,18 @@ impl<'r> Oracle<'r> {
         let is_lost = |record: &&Record| !record.is_rejected && record.offset.is_none();
         let lost = self.ledger.records.iter().filter(is_lost).count();
         self.equal("verification/lost", lost);
-        for name in ["duplicated", "out_of_order", "damaged", "foreign", "unsure_stored"] {
+        self.check_anomalies();
+        if self.scenario.cluster.batch_fault != Some(BatchFault::RejectRetriably) {
+            self.equal("verification/reordered_by_retry", 0);
+        }
+        for name in [
+            "repeated_by_retry",
+            "duplicated",
+            "out_of_order",
+            "damaged",
+            "foreign",
+            "unsure_stored",
+        ] {
             self.equal(&format!("verification/{name}"), 0);
         }
         let assignments = &self.ledger.assignments;
@@ -434,8 +500,8 @@ impl<'r> Oracle<'r> {
         let stored = self.ledger.records.iter().filter(|record| record.offset.is_some()).count();
         let responses = assignments.iter().flat_map(|one| &one.responses);
         let fetched: usize = responses.map(|(_, records)| records.len()).sum();
-        let again = fetched - stored * self.scenario.groups;
-        self.within("verification/redelivered", Bounds(0.0, again as f64));
+        let again = fetched as f64 - (stored * self.scenario.groups) as f64;
+        self.within("verification/redelivered", Bounds(0.0, again));
         // A consumer commits only what it has processed.
         let early = self.ledger.commits.iter().flat_map(|commit| {
             let covered = self.records().filter(move |(record, _)| {

@@ -33,6 +33,9 @@ struct Run {
     groups: BTreeMap<usize, Rc<Group>>,
     has_rebalanced: bool,
     received_batches: u64,
+    producer_ids: i64,
+    /// The next sequence number of each idempotent producer, by partition.
+    sequences: BTreeMap<(usize, i64), i32>,
 }
 
 pub(super) struct Stub {
@@ -123,7 +126,9 @@ impl Stub {
             ApiKey::Metadata => self.metadata(request!()).encode(out, version),
             ApiKey::DescribeConfigs => DescribeConfigsResponse::default().encode(out, version),
             ApiKey::InitProducerId => {
-                InitProducerIdResponse { producer_id: 7, producer_epoch: 0, ..Default::default() }
+                self.run.borrow_mut().producer_ids += 1;
+                let producer_id = self.run.borrow().producer_ids;
+                InitProducerIdResponse { producer_id, producer_epoch: 0, ..Default::default() }
                     .encode(out, version);
             }
             ApiKey::FindCoordinator => {
@@ -225,7 +230,17 @@ impl Stub {
         let (mut run, mut ledger) = (self.run.borrow_mut(), self.ledger());
         run.start.get_or_insert(ledger.records[0].scheduled);
         run.received_batches += 1;
-        let fault = self.cluster.batch_fault.filter(|_| run.received_batches % 11 == 0);
+        let mut fault = self.cluster.batch_fault.filter(|_| run.received_batches % 11 == 0);
+        // As in Kafka, an idempotent producer's batch must not overtake one that is being retried.
+        let batch = RecordBatch::split_first(bytes).unwrap().0;
+        if self.cluster.batch_fault == Some(BatchFault::RejectRetriably) && batch.producer_id() >= 0
+        {
+            let next = run.sequences.entry((partition, batch.producer_id())).or_default();
+            match fault {
+                None if *next == batch.base_sequence() => *next += batch.record_count(),
+                _ => fault = Some(BatchFault::RejectRetriably),
+            }
+        }
         for (index, offset) in records.iter().zip(base_offset..) {
             let record = &mut ledger.records[*index];
             (record.last_sent, record.answered) = (peer.sent, self.arrival());
@@ -238,6 +253,7 @@ impl Stub {
             }
             Some(BatchFault::RejectRetriably) => {
                 ledger.retries += 1;
+                ledger.retried_records += records.len() as u64;
                 return ProduceResult::refused(ErrorCode::NotEnoughReplicas, None);
             }
             Some(BatchFault::Lose) => {}

@@ -133,6 +133,9 @@ fn run_world(seed: u64, command: &str, scenario: &Scenario, clusters: &[Cluster]
     world.start(main, move || async move { drop(result.replace(Some(dispatch(line).await))) });
     run_with_pauses(&mut world, scenario, &stubs, &machines, &|| ended.borrow().is_some());
     let exit_code = ended.take().expect("the command ends").unwrap() as i32;
+    // With `acks=0`, requests can still be on their way.
+    machines.iter().for_each(|machine| world.kill(*machine));
+    world.run_for(Duration::from_secs(60));
     let mut ledgers: Vec<Ledger> = stubs.iter().flat_map(|stub| stub.ledgers.take()).collect();
     let mut dirs: Vec<_> =
         std::fs::read_dir(&out).unwrap().map(|one| one.unwrap().path()).collect();
