@@ -17,8 +17,10 @@ use crate::verdict::result::{
     Resources, RunResult, ThrottleFound, Throttling, Throughput, TransactionsFound,
 };
 use crate::workers::producer::ProducerOutcome;
+use crate::workers::progress::Window;
 use crate::workers::throttle::Throttled;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Sets each fault's outage (the longest time that any one partition had no acknowledgement) and
 /// its throughput recovery time.
@@ -186,6 +188,12 @@ pub(crate) fn evaluate(mut found: Measurements<'_>) -> RunResult {
     outages(&mut found);
     let produced = merge_producers(&found.produced);
     let mut consumed = merge_consumers(std::mem::take(&mut found.consumed));
+    let last = found.monitor.accounting.last_completion().filter(|_| found.abort.is_none());
+    if let Some((at, processed)) = last.filter(|_| args.num_records.is_some()) {
+        let start = found.window.start();
+        found.window = Window::new(start, at.max(start + Duration::from_millis(1)));
+        consumed.total.consumed_in_window = processed;
+    }
     let verification = verify(&found, &mut consumed);
     let throughput = throughput(&found, &produced, &consumed);
     let (latency, lag, met) =

@@ -147,3 +147,38 @@ fn unacknowledged_records_that_a_stalled_broker_stores_late_are_not_lost() {
         check(1, &Scenario { acks: "0", ..with(Cluster { stall, ..plain_cluster() }) });
     assert_eq!(result["verification"]["complete"], true);
 }
+
+/// The result of a run whose schedule the oracle does not know.
+fn result_of(seed: u64, flags: &str, scenario: &Scenario) -> Value {
+    let command = format!("--bootstrap-server {} {flags}", server(0));
+    simulate(seed, &command, scenario, std::slice::from_ref(&scenario.cluster)).runs.remove(0).0
+}
+
+#[test]
+fn any_schedule_passes_behind_a_long_link_and_fails_behind_a_narrow_one() {
+    let long = Cluster { round_trip: 0.3, ..plain_cluster() };
+    let narrow = Cluster { produce_bandwidth: Some(1000.0), ..plain_cluster() };
+    for (seed, schedule) in (0..).zip([
+        "--rate 20 --arrivals poisson",
+        "--rate-profile ramp:0..60",
+        "--rate-profile burst:5,100,200ms,1s",
+        "--rate 30 --num-records 120",
+    ]) {
+        for (cluster, outcome) in [(&long, "passed"), (&narrow, "overloaded")] {
+            let scenario = Scenario { max_in_flight: 100, ..with(cluster.clone()) };
+            assert_eq!(result_of(seed, schedule, &scenario)["outcome"], outcome, "{schedule}");
+        }
+    }
+}
+
+#[test]
+fn a_run_with_num_records_measures_its_rates_until_the_last_acknowledgement() {
+    let result = result_of(
+        1,
+        "--rate 200 --num-records 610",
+        &Scenario { processing: 0.01, ..Scenario::plain() },
+    );
+    let rates = ["acknowledged_per_s", "consumed_per_s"]
+        .map(|name| result["throughput"][name].as_f64().unwrap());
+    assert!((198.0..201.0).contains(&rates[0]) && (95.0..101.0).contains(&rates[1]), "{rates:?}");
+}

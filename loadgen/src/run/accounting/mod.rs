@@ -40,6 +40,10 @@ pub(crate) struct Accounting {
     /// The events after the time up to which all workers have reported.
     waiting: Vec<Event>,
     counts: Counts,
+    /// The processed records at the start of the measurement.
+    processed_before: u64,
+    /// The time and the counts at the last acknowledgement or failure.
+    last_completion: Option<(Nanos, Counts)>,
     /// The counts at the end of each second of the run, from the first.
     seconds: Vec<Counts>,
     streams: Streams,
@@ -67,6 +71,8 @@ impl Accounting {
             groups,
             waiting: Vec::new(),
             counts: Counts::default(),
+            processed_before: 0,
+            last_completion: None,
             seconds: Vec::new(),
             streams: Streams::new(),
             origin,
@@ -142,6 +148,9 @@ impl Accounting {
                 let groups = self.unprocessed().into_iter().map(wait).collect();
                 self.history.push(Checkpoint::new(at, self.counts.acknowledged, groups));
             }
+            if at == window.start() {
+                self.processed_before = self.counts.processed;
+            }
             self.reached = at;
             if at < self.time_of(self.next_checkpoint) {
                 continue;
@@ -184,6 +193,9 @@ impl Accounting {
                 }
             }
         }
+        if matches!(step, Step::Acknowledged(..) | Step::Failed(_)) {
+            self.last_completion = Some((Nanos(at), self.counts));
+        }
     }
 
     /// The stream's outstanding records, if the run has consumers and this partition.
@@ -208,6 +220,13 @@ impl Accounting {
     pub(crate) fn total_lag(&self) -> Option<i64> {
         let records = self.unprocessed().iter().map(|pending| pending.records as i64).sum();
         (self.groups > 0 && !self.is_incomplete).then_some(records)
+    }
+
+    /// The time of the last acknowledgement or failure, which ends a run with `--num-records`, and the
+    /// records that were processed from the start of the measurement until then.
+    pub(crate) fn last_completion(&self) -> Option<(Nanos, u64)> {
+        self.last_completion
+            .map(|(at, counts)| (at, counts.processed.saturating_sub(self.processed_before)))
     }
 
     /// The counts at the end of a second of the run that the accounting has reached.
