@@ -5,47 +5,15 @@ use crate::options::args::{Acks, GroupProtocol, Isolation};
 use crate::workers::consumer::{Consumer, ConsumerOutcome};
 use crate::workers::events::{Step, Stream};
 use crate::workers::progress::Window;
-use crate::workers::verifier::Span;
+use crate::workers::uncommitted::{Application, Fetched, Uncommitted, Unreported};
 use runtime::clock::{self, Nanos};
 use runtime::timer;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// A slow application completes its records in steps of this length, and reports each step once.
 const STEP: Duration = Duration::from_millis(1);
-
-/// Spans of processed records, as their ends by stream and start.
-pub(super) type Uncommitted = BTreeMap<(Stream, u64), u64>;
-
-/// A fetched record of the run, or offsets without such a record.
-pub(super) struct Fetched {
-    pub(super) stream: Stream,
-    /// The numbers in the stream that the group has passed after this.
-    pub(super) span: Span,
-    /// The group's position in the partition after this.
-    pub(super) position: i64,
-    /// The record's scheduled send time on this machine's clock.
-    pub(super) planned: Option<Nanos>,
-}
-
-/// Consecutive processed records that the accounting does not know yet.
-struct Unreported {
-    at: Nanos,
-    passed: Fetched,
-    records: u64,
-}
-
-/// The records between a consumer's fetches and its commits.
-#[derive(Default)]
-pub(crate) struct Application {
-    /// The fetched records that wait, each with the time at which it will have been processed.
-    queue: VecDeque<(Nanos, Fetched)>,
-    pub(super) busy_until: Nanos,
-    unreported: Option<Unreported>,
-    uncommitted: Uncommitted,
-}
 
 impl Consumer {
     /// Whether the group processes a partition's records in order. The slow members of a share group

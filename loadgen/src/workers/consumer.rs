@@ -3,13 +3,13 @@
 use crate::histogram::Latency;
 use crate::options::args::{Args, GroupProtocol, OffsetReset};
 use crate::verdict::result::{Anomaly, RackTraffic};
-use crate::workers::application::Application;
 use crate::workers::layout::Layout;
 use crate::workers::leaders::KnownLeaders;
 use crate::workers::member::Member;
 use crate::workers::progress::{Interval, Kind, PartitionPlace, Progress, Window};
 use crate::workers::thread_load::ThreadLoad;
 use crate::workers::throttle::Throttled;
+use crate::workers::uncommitted::Application;
 use crate::workers::verifier::Seen;
 use client::{Connection, end_offsets};
 use runtime::clock::{self, Nanos};

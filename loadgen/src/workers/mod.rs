@@ -30,5 +30,6 @@ mod taker;
 pub(crate) mod thread_load;
 pub(crate) mod throttle;
 mod transaction;
+mod uncommitted;
 pub(crate) mod verifier;
 pub(crate) mod worker_thread;

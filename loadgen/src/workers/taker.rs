@@ -3,10 +3,10 @@
 use crate::load::envelope::{Envelope, Enveloped};
 use crate::options::args::Verify;
 use crate::verdict::result::Anomaly;
-use crate::workers::application::{Application, Fetched};
 use crate::workers::consumer::{Consumer, ConsumerOutcome};
 use crate::workers::events::Stream;
 use crate::workers::progress::Window;
+use crate::workers::uncommitted::{Application, Fetched};
 use crate::workers::verifier::{Seen, Verdict};
 use model::RecordBatch;
 use runtime::clock::{self, Nanos};

@@ -6,8 +6,8 @@ use testkit::seeds::{FAILED_SEEDS, FailedSeed, failed_seeds};
 const LIMITATIONS: &str = "docs/limitations.md";
 
 pub(crate) fn complaints() -> Result<Vec<String>, String> {
-    let sources: Result<String, _> =
-        rust_files(&top().join("engine")).iter().map(|path| steps::read(path)).collect();
+    let files = ["engine", "loadgen"].into_iter().flat_map(|dir| rust_files(&top().join(dir)));
+    let sources: Result<String, _> = files.map(|path| steps::read(&path)).collect();
     let (sources, page) = (sources?, steps::read(&top().join(LIMITATIONS))?);
     let mut complaints: Vec<_> =
         failed_seeds()?.iter().filter_map(|seed| complaint(seed, &sources, &page)).collect();

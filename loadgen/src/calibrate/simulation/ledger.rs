@@ -2,12 +2,21 @@
 //!
 //! Times are seconds on the simulation's clock. Nothing here uses loadgen's own accounting.
 
+use runtime::clock::{self, Nanos};
 use std::collections::BTreeMap;
 
 /// The most by which the simulator's random delays separate loadgen's clock reading from the
 /// stub's.
 pub(super) const JITTER: f64 = 0.008;
 pub(super) const NEVER: f64 = f64::INFINITY;
+
+pub(super) fn now() -> f64 {
+    clock::now().0 as f64 / 1e9
+}
+
+pub(super) fn nanos(seconds: f64) -> Nanos {
+    Nanos((seconds * 1e9) as u64)
+}
 
 /// A value that is known to lie between two bounds.
 #[derive(Clone, Copy, Debug)]

@@ -1,50 +1,18 @@
 //! The stub's connections. They add the scenario's delay, bandwidth and stalls to whole frames, so
 //! that the stub knows when each request left loadgen and when each response reaches it.
 
+use super::ledger::{nanos, now};
 use super::scenario::Stalled;
-use super::stub::Stub;
+use super::stub::{Peer, Stub};
 use crate::calibrate::link::{Queue, read_frames};
 use runtime::buffer::SharedBytes;
-use runtime::clock::{self, Nanos};
+use runtime::clock;
 use runtime::socket::{Listener, Socket};
 use runtime::{race, spawn, timer};
 use std::cell::Cell;
 use std::rc::Rc;
 use wire::ApiKey;
 use wire::header::{RequestHeader, begin_response, finish_frame};
-
-pub(super) fn now() -> f64 {
-    clock::now().0 as f64 / 1e9
-}
-
-pub(super) fn nanos(seconds: f64) -> Nanos {
-    Nanos((seconds * 1e9) as u64)
-}
-
-/// What the stub knows about the connection of a request.
-pub(super) struct Peer {
-    pub(super) broker: usize,
-    /// The last assignment that began before the connection. A consumer opens its fetch connections
-    /// as soon as it knows its committed offsets, so this identifies it.
-    pub(super) assignment: Option<usize>,
-    /// When the current request left loadgen.
-    pub(super) sent: f64,
-}
-
-/// One direction of a link that all connections share.
-#[derive(Default)]
-pub(super) struct Pipe {
-    free_at: Cell<f64>,
-}
-
-impl Pipe {
-    /// When a frame that is ready now has left.
-    pub(super) fn carry(&self, bytes: usize, bandwidth: Option<f64>) -> f64 {
-        let seconds = bandwidth.map_or(0.0, |per_s| bytes as f64 / per_s);
-        self.free_at.set(self.free_at.get().max(now()) + seconds);
-        self.free_at.get()
-    }
-}
 
 impl Stub {
     pub(super) async fn listen(self: Rc<Self>, broker: usize) {

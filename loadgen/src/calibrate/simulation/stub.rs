@@ -1,8 +1,7 @@
 //! A stub cluster that keeps its logs in memory and enters everything that it does in a ledger.
 
 use super::coordinator::Group;
-use super::ledger::{Assignment, Commit, JITTER, Ledger, Record};
-use super::link::{Peer, Pipe, nanos, now};
+use super::ledger::{Assignment, Commit, JITTER, Ledger, Record, nanos, now};
 use super::scenario::{BatchFault, Cluster};
 use model::{ErrorCode, Offset, RecordBatch, TopicRef};
 use runtime::notify::Notify;
@@ -17,6 +16,31 @@ use wire::messages::*;
 use wire::primitives::Reader;
 use wire::produce::{self, ProduceRequest, ProduceResult};
 use wire::{ApiKey, api_key::APIS};
+
+/// What the stub knows about the connection of a request.
+pub(super) struct Peer {
+    pub(super) broker: usize,
+    /// The last assignment that began before the connection. A consumer opens its fetch connections
+    /// as soon as it knows its committed offsets, so this identifies it.
+    pub(super) assignment: Option<usize>,
+    /// When the current request left loadgen.
+    pub(super) sent: f64,
+}
+
+/// One direction of a link that all connections share.
+#[derive(Default)]
+pub(super) struct Pipe {
+    free_at: Cell<f64>,
+}
+
+impl Pipe {
+    /// When a frame that is ready now has left.
+    pub(super) fn carry(&self, bytes: usize, bandwidth: Option<f64>) -> f64 {
+        let seconds = bandwidth.map_or(0.0, |per_s| bytes as f64 / per_s);
+        self.free_at.set(self.free_at.get().max(now()) + seconds);
+        self.free_at.get()
+    }
+}
 
 /// A stored batch, with the ledger's indexes of its records.
 struct Batch {

@@ -1,7 +1,6 @@
 //! Runs loadgen's commands in the simulator, against stub clusters.
 
-use super::ledger::Ledger;
-use super::link::nanos;
+use super::ledger::{Ledger, nanos};
 use super::scenario::{Cluster, Scenario};
 use super::stub::Stub;
 use crate::cli::{self, Command};

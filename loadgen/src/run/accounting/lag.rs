@@ -1,9 +1,8 @@
 //! Samples of consumer lag: the acknowledged records that a group has not processed, the age of the
 //! oldest of them, and the records that it has not committed and would read again after a restart.
 
-use super::Streams;
 use super::keeping_up::History;
-use super::outstanding::{Pending, Stage};
+use super::outstanding::{Outstanding, Pending, Stage, Streams};
 use crate::report::csv;
 use crate::report::output::AppendFile;
 use crate::statistics::theil_sen;
@@ -116,7 +115,7 @@ impl LagSamples {
         lines: &mut String,
         at: Nanos,
         (group, slot): (usize, usize),
-        streams: impl Iterator<Item = (&'s Stream, &'s super::Outstanding)>,
+        streams: impl Iterator<Item = (&'s Stream, &'s Outstanding)>,
     ) {
         let start = u64::try_from(self.progress.starts[slot]).unwrap_or(0);
         let mut offsets = [start; 3];

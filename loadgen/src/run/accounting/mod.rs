@@ -13,9 +13,8 @@ use crate::workers::pool::Job;
 use crate::workers::progress::Progress;
 use keeping_up::{Checkpoint, GroupWait, History};
 use lag::LagSamples;
-use outstanding::{Batch, Outstanding, Pending, Stage};
+use outstanding::{Batch, Outstanding, Pending, Stage, Streams};
 use runtime::clock::Nanos;
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -31,8 +30,6 @@ pub(crate) struct Counts {
     /// Summed over all groups.
     pub(crate) processed: u64,
 }
-
-type Streams = BTreeMap<Stream, Outstanding>;
 
 pub(crate) struct Accounting {
     progress: Arc<Progress>,

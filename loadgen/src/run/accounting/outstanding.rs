@@ -1,13 +1,16 @@
 //! The acknowledged records of one stream that a group has not yet processed or committed.
 
+use crate::workers::events::Stream;
 use crate::workers::verifier::{Span, joined, shared};
 use runtime::clock::Nanos;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Batches merge once there are this many more than after the last merge.
 const MERGE_AFTER: usize = 1024;
 /// A merged batch covers at most this fraction of its age, which is the precision of a histogram.
 const AGE_PER_MERGED_SPAN: u64 = 1000;
+
+pub(super) type Streams = BTreeMap<Stream, Outstanding>;
 
 /// The steps that a group reports. They index `Outstanding::passed`.
 #[derive(Clone, Copy)]
