@@ -23,10 +23,14 @@ pub(crate) const PERCENTILES: [(&str, f64); 6] = [
 /// threshold is up to four times this number.
 const RAW_VALUES_MIN: u64 = 1024;
 
+/// The number of values that are added to an allocated histogram together. Its counters are rarely
+/// in the CPU cache, and the misses of a group overlap.
+const GROUP_VALUES: u64 = 512;
+
 /// A histogram of latencies in nanoseconds.
 #[derive(Clone)]
 pub(crate) struct Latency {
-    /// Values and their counts, until there are enough to justify a histogram. Allocating and
+    /// Values and their counts that are not in the histogram yet. Allocating and
     /// merging 100 KB every second for each of hundreds of producers would delay their thread, and
     /// the delay would count as cluster latency.
     raw_values: Vec<(u64, u64)>,
@@ -52,6 +56,17 @@ fn bucket_of(ns: u64) -> u64 {
     (ns >> shift) | u64::from(shift + 1) << 48
 }
 
+/// Adds values with their counts to a histogram, or to a new one.
+fn with_values(histogram: Option<Histogram<u64>>, values: &[(u64, u64)]) -> Histogram<u64> {
+    // The histogram grows to fit its largest value.
+    let new = || Histogram::new(3).expect("three digits are valid");
+    let mut histogram = histogram.unwrap_or_else(new);
+    for (value, n) in values {
+        histogram.record_n(*value, *n).expect("clamped into the bounds");
+    }
+    histogram
+}
+
 impl Default for Latency {
     fn default() -> Self {
         Self { raw_values: Vec::new(), histogram: None, clamped: 0, open: 0, open_min: u64::MAX }
@@ -64,23 +79,22 @@ impl Latency {
         if ns > MAX_NS {
             self.clamped += n;
         }
-        let value = ns.clamp(1, MAX_NS);
-        if let Some(histogram) = &mut self.histogram {
-            return histogram.record_n(value, n).expect("clamped into the bounds");
-        }
-        self.raw_values.push((value, n));
-        // The threshold depends on the first value, so that producers with the same rate do not all
-        // allocate at the same time.
-        if self.raw_values.len() as u64
-            > RAW_VALUES_MIN + self.raw_values[0].0 % (3 * RAW_VALUES_MIN)
-        {
+        self.raw_values.push((ns.clamp(1, MAX_NS), n));
+        let limit = match self.histogram {
+            Some(_) => GROUP_VALUES,
+            // The threshold depends on the first value, so that producers with the same rate do not
+            // all allocate at the same time.
+            None => RAW_VALUES_MIN + self.raw_values[0].0 % (3 * RAW_VALUES_MIN),
+        };
+        if self.raw_values.len() as u64 > limit {
             self.materialize();
         }
     }
 
     fn materialize(&mut self) -> &mut Histogram<u64> {
-        let histogram = self.histogram.take().unwrap_or_else(|| self.inner().into_owned());
-        self.raw_values = Vec::new();
+        let histogram = with_values(self.histogram.take(), &self.raw_values);
+        self.raw_values.clear();
+        self.raw_values.shrink_to(2 * GROUP_VALUES as usize);
         self.histogram.insert(histogram)
     }
 
@@ -115,6 +129,9 @@ impl Latency {
         other.raw_values.iter().for_each(|(value, n)| self.record(*value, *n));
         if let Some(histogram) = &other.histogram {
             self.materialize().add(histogram).expect("equal bounds");
+        } else if self.histogram.is_some() {
+            // A sum is read many times, which is cheap only without raw values.
+            self.materialize();
         }
         self.clamped += other.clamped;
         self.open += other.open;
@@ -122,8 +139,8 @@ impl Latency {
     }
 
     pub(crate) fn count(&self) -> u64 {
-        let of_few = || self.raw_values.iter().map(|(_, n)| n).sum();
-        self.histogram.as_ref().map_or_else(of_few, Histogram::len)
+        let raw: u64 = self.raw_values.iter().map(|(_, n)| n).sum();
+        raw + self.histogram.as_ref().map_or(0, Histogram::len)
     }
 
     pub(crate) fn clamped(&self) -> u64 {
@@ -166,15 +183,10 @@ impl Latency {
     }
 
     pub(crate) fn inner(&self) -> Cow<'_, Histogram<u64>> {
-        if let Some(histogram) = &self.histogram {
-            return Cow::Borrowed(histogram);
+        match &self.histogram {
+            Some(histogram) if self.raw_values.is_empty() => Cow::Borrowed(histogram),
+            histogram => Cow::Owned(with_values(histogram.clone(), &self.raw_values)),
         }
-        // The histogram grows to fit its largest value.
-        let mut histogram = Histogram::new(3).expect("three digits are valid");
-        for (value, n) in &self.raw_values {
-            histogram.record_n(*value, *n).expect("clamped into the bounds");
-        }
-        Cow::Owned(histogram)
     }
 
     /// The percentile curve as (percentile, ms) points. Every eight steps halve the remaining tail,
