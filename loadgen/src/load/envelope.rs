@@ -24,29 +24,30 @@ pub(crate) struct Envelope {
 }
 
 impl Envelope {
-    /// Overwrites the first `ENVELOPE_BYTES` of `value` with the envelope.
-    pub(crate) fn write(&self, value: &mut [u8]) {
+    /// Overwrites the first `ENVELOPE_BYTES` of `value` with the envelope. `payload_crc` is the CRC
+    /// of the remaining bytes.
+    pub(crate) fn write(&self, value: &mut [u8], payload_crc: u32) {
         let length = value.len() as u32;
-        let (head, rest) = value.split_at_mut(ENVELOPE_BYTES);
-        self.put(head, length, rest);
+        self.put(&mut value[..ENVELOPE_BYTES], length, payload_crc);
     }
 
     /// Encodes the envelope for the header of a record with this value.
     pub(crate) fn header_for(&self, value: Option<&[u8]>) -> [u8; ENVELOPE_BYTES] {
         let mut head = [0; ENVELOPE_BYTES];
-        self.put(&mut head, length_of(value), value.unwrap_or_default());
+        self.put(&mut head, length_of(value), crc32c::checksum(value.unwrap_or_default()));
         head
     }
 
-    fn put(&self, head: &mut [u8], length: u32, covered: &[u8]) {
+    fn put(&self, head: &mut [u8], length: u32, payload_crc: u32) {
         head[..4].copy_from_slice(MAGIC);
         head[4..12].copy_from_slice(&self.run.to_be_bytes());
         head[12..16].copy_from_slice(&self.producer.to_be_bytes());
         head[16..24].copy_from_slice(&self.sequence.to_be_bytes());
         head[24..32].copy_from_slice(&self.planned.0.to_be_bytes());
         head[32..36].copy_from_slice(&length.to_be_bytes());
-        let crc = checksum(head, covered);
-        head[36..40].copy_from_slice(&crc.to_be_bytes());
+        // The checksum covers the other fields and the payload.
+        let checksum = crc32c::checksum(&head[..36]) ^ payload_crc.rotate_left(1);
+        head[36..40].copy_from_slice(&checksum.to_be_bytes());
     }
 
     /// Decodes the envelope at the start of `bytes`. Returns `None` if there is no envelope, or if
@@ -83,9 +84,10 @@ fn length_of(value: Option<&[u8]>) -> u32 {
     value.map_or(NO_VALUE, |value| value.len() as u32)
 }
 
-/// The checksum of the envelope's other fields and of the payload.
-fn checksum(head: &[u8], covered: &[u8]) -> u32 {
-    crc32c::checksum(&head[..36]) ^ crc32c::checksum(covered).rotate_left(1)
+/// The CRC of the payload that follows from an envelope's checksum and its other fields.
+fn payload_crc(head: &[u8]) -> u32 {
+    let checksum = u32::from_be_bytes(head[36..ENVELOPE_BYTES].try_into().expect("4 bytes"));
+    (checksum ^ crc32c::checksum(&head[..36])).rotate_right(1)
 }
 
 /// A received envelope, with the data that its checksum covers.
@@ -124,13 +126,18 @@ impl<'r> Enveloped<'r> {
         })
     }
 
+    /// The record's payload, and the CRC that it has according to the envelope.
+    pub(crate) fn stated_payload(&self) -> (&'r [u8], u32) {
+        match self.is_scrambled {
+            true => (self.covered, payload_crc(&restored(self.head))),
+            false => (self.covered, payload_crc(self.head)),
+        }
+    }
+
     /// Whether the envelope's checksum matches the record.
     pub(crate) fn is_intact(&self) -> bool {
-        let expected = match self.is_scrambled {
-            true => checksum(&restored(self.head), self.covered),
-            false => checksum(self.head, self.covered),
-        };
-        self.head[36..ENVELOPE_BYTES] == expected.to_be_bytes()
+        let (payload, crc) = self.stated_payload();
+        crc32c::checksum(payload) == crc
     }
 }
 
@@ -165,7 +172,7 @@ mod tests {
     fn envelope_round_trips_and_detects_corruption() {
         let envelope = Envelope { run: 7, producer: 3, sequence: 1 << 40, planned: Nanos(99) };
         let mut value = vec![0xee; 100];
-        envelope.write(&mut value);
+        envelope.write(&mut value, crc32c::checksum(&[0xee; 100 - ENVELOPE_BYTES]));
         assert_eq!(read(Some(&value), None), Some((envelope, true)));
         assert_eq!(read(Some(&value[..99]), None), None);
         assert_eq!(read(Some(b"short"), None), None);
@@ -182,7 +189,7 @@ mod tests {
         for sequence in 0..400 {
             let envelope = Envelope { run: 7, producer: 3, sequence, planned: Nanos(sequence) };
             let mut value = [0; ENVELOPE_BYTES];
-            envelope.write(&mut value);
+            envelope.write(&mut value, crc32c::checksum(&[]));
             scramble(&mut value);
             assert_eq!(read(Some(&value), None), Some((envelope, true)));
             values.extend(value);

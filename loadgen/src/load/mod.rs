@@ -1,5 +1,6 @@
 //! The workload: send times, record sizes, keys and payloads, all pure functions of a seed.
 
+pub(crate) mod crc;
 pub(crate) mod documents;
 pub(crate) mod envelope;
 pub(crate) mod keys;

@@ -184,7 +184,7 @@ impl Accumulator {
         }
         let batch = &queues[self.slot].open;
         let bytes =
-            batch.builder.len() + record_bytes + self.contents.header_bytes() + RECORD_OVERHEAD;
+            batch.writer.len() + record_bytes + self.contents.header_bytes() + RECORD_OVERHEAD;
         if !batch.is_empty() && bytes > self.batch_size {
             sender.seal(self.slot, &mut queues[self.slot], outcome);
             if self.partitioner == Partitioner::Sticky {
@@ -194,7 +194,6 @@ impl Accumulator {
         let queue = &mut queues[self.slot];
         if queue.open.is_empty() {
             queue.open.opened = now;
-            queue.open.builder.begin(unix_ms);
             let due = now + sender.linger;
             self.lingering.push_back((due, self.slot, queue.open.first_sequence));
             sender.list(self.slot, queue, due);
@@ -206,7 +205,7 @@ impl Accumulator {
             sequence: batch.next_sequence(),
             planned: Nanos(planned.0.wrapping_add_signed(producer.clock_offset)),
         };
-        self.contents.put(producer, &envelope, &mut batch.builder, unix_ms);
+        self.contents.put(producer, &envelope, &mut batch.writer, unix_ms);
         batch.planned.push(planned);
         if self.window.contains(planned) {
             if !producer.args.without_timing {

@@ -3,9 +3,8 @@
 //! As in Kafka's clients, a partition's newest batch stays open until it is full or is taken into a
 //! request. Batches therefore grow while the producer waits for the broker.
 
+use crate::workers::batch_writer::{BatchBytes, BatchWriter};
 use crate::workers::verifier::Span;
-use model::Compression;
-use model::record_batch::BatchBuilder;
 use runtime::clock::Nanos;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,7 +12,7 @@ use std::time::Duration;
 /// A complete batch that is queued or in flight.
 pub(super) struct SealedBatch {
     pub(super) slot: usize,
-    pub(super) bytes: Vec<u8>,
+    pub(super) bytes: BatchBytes,
     pub(super) planned: Vec<Nanos>,
     pub(super) first_sequence: u64,
     pub(super) opened: Nanos,
@@ -29,7 +28,7 @@ impl SealedBatch {
 /// The batch to which a partition's records are added. It is empty between batches.
 #[derive(Default)]
 pub(super) struct OpenBatch {
-    pub(super) builder: BatchBuilder,
+    pub(super) writer: BatchWriter,
     pub(super) planned: Vec<Nanos>,
     pub(super) first_sequence: u64,
     pub(super) opened: Nanos,
@@ -69,26 +68,19 @@ impl PartitionQueue {
     pub(super) fn first(&self) -> (u64, usize) {
         match self.sealed.front() {
             Some(batch) => (batch.first_sequence, batch.bytes.len()),
-            None => (self.open.first_sequence, self.open.builder.len()),
+            None => (self.open.first_sequence, self.open.writer.len()),
         }
     }
 
-    /// Completes the open batch in the given buffers, and queues it.
+    /// Queues the open batch, whose finished `bytes` its writer has returned. `planned` is an empty
+    /// buffer for the next batch.
     pub(super) fn seal(
         &mut self,
         slot: usize,
-        codec: Compression,
-        (mut bytes, planned): (Vec<u8>, Vec<Nanos>),
+        bytes: BatchBytes,
+        planned: Vec<Nanos>,
     ) -> &SealedBatch {
         let open = &mut self.open;
-        let finished = open.builder.finish(codec);
-        if codec == Compression::None {
-            bytes = open.builder.take_bytes(bytes);
-        } else {
-            // The builder's buffer is as large as the uncompressed records, so it is not queued.
-            bytes.extend_from_slice(finished);
-            open.builder.begin(0);
-        }
         let (first_sequence, opened) = (open.first_sequence, open.opened);
         open.first_sequence = open.next_sequence();
         let planned = std::mem::replace(&mut open.planned, planned);
@@ -119,14 +111,12 @@ mod tests {
         let (mut queue, linger) = (PartitionQueue::default(), Duration::from_nanos(50));
         assert_eq!(queue.ready_at(linger), None);
         for opened in [10, 20, 30] {
-            queue.open.builder.begin(0);
-            queue.open.builder.push(0, None, Some(b"v"), &[]);
             queue.open.planned.push(Nanos(opened));
             queue.open.opened = Nanos(opened);
             if opened == 10 {
                 assert_eq!(queue.ready_at(linger), Some(Nanos(60)));
             }
-            queue.seal(0, Compression::None, Default::default());
+            queue.seal(0, BatchBytes::default(), Vec::new());
         }
         let sent: Vec<SealedBatch> = queue.sealed.drain(..2).collect();
         sent.into_iter().for_each(|batch| queue.requeue(batch));

@@ -1,13 +1,13 @@
 //! Record keys, values and headers, generated from the seed or from a recording.
 
 use crate::load::documents::{Format, Order};
-use crate::load::envelope::{ENVELOPE_BYTES, Envelope, HEADER};
+use crate::load::envelope::{ENVELOPE_BYTES, Envelope, HEADER, scramble};
 use crate::load::keys::write_number;
 use crate::load::payload::PayloadKind;
 use crate::load::recording::Recorded;
 use crate::load::unit;
+use crate::workers::batch_writer::BatchWriter;
 use crate::workers::producer::Producer;
-use model::BatchBuilder;
 use runtime::random::Random;
 
 /// The maximum number of headers per record, excluding the `loadgen` header that can carry the
@@ -27,10 +27,13 @@ pub(super) struct Contents {
     document: Option<(Format, Vec<u8>)>,
     header_names: Vec<String>,
     header_bytes: usize,
+    /// The values of all headers, one after another.
+    header_values: Vec<u8>,
     /// The position of the next payload bytes in the pool.
     cursor: usize,
     has_key: bool,
     key: Vec<u8>,
+    /// The value, if it is a document. Other values are generated in their batch.
     value: Vec<u8>,
     /// The size of the value, or `None` for a tombstone.
     value_bytes: Option<usize>,
@@ -54,12 +57,13 @@ impl Contents {
             document,
             header_names: (0..args.headers).map(|number| format!("header-{number}")).collect(),
             header_bytes: args.headers as usize * (args.header_size as usize + HEADER_OVERHEAD),
+            header_values: vec![0; args.headers as usize * args.header_size as usize],
             // Each producer starts at a different position, so that producers do not send the same
             // bytes.
             cursor: producer.payloads.start_of(producer.number, args.producer_count()),
             has_key: false,
             key: Vec::new(),
-            value: vec![0; args.value_bytes_max().max(ENVELOPE_BYTES)],
+            value: Vec::new(),
             value_bytes: None,
             scratch: Vec::new(),
         }
@@ -144,33 +148,42 @@ impl Contents {
         &mut self,
         producer: &Producer,
         envelope: &Envelope,
-        batch: &mut BatchBuilder,
+        batch: &mut BatchWriter,
         unix_ms: i64,
     ) {
-        let key = self.has_key.then_some(&self.key[..]);
-        let plain = self.value_bytes.filter(|_| self.document.is_none());
-        if let Some(bytes) = plain {
-            let payload = producer.payloads.take(&mut self.cursor, bytes - ENVELOPE_BYTES);
-            let value = &mut self.value[..bytes];
-            value[ENVELOPE_BYTES..].copy_from_slice(payload);
-            envelope.write(value);
-            if self.scrambles {
-                crate::load::envelope::scramble(value);
-            }
-            if self.header_names.is_empty() {
-                batch.push(unix_ms, key, Some(value), &[]);
-                return;
-            }
+        let Some(bytes) = self.value_bytes.filter(|_| self.document.is_none()) else {
+            let own = envelope.header_for(self.value_bytes.map(|_| &self.value[..]));
+            let value = self.push(producer, Some(&own), batch, unix_ms);
+            return value.copy_from_slice(&self.value[..value.len()]);
+        };
+        let value = match self.header_names.is_empty() {
+            true => batch.push(unix_ms, self.key(), Some(bytes), &[]),
+            false => self.push(producer, None, batch, unix_ms),
+        };
+        let crc = producer.payloads.fill_with_crc(&mut self.cursor, &mut value[ENVELOPE_BYTES..]);
+        envelope.write(value, crc);
+        if self.scrambles {
+            scramble(value);
         }
-        let value = self.value_bytes.map(|bytes| &self.value[..bytes]);
-        let own = envelope.header_for(value);
-        let mut headers = [("", None); HEADERS_MAX + 1];
-        headers[0] = (HEADER, Some(&own[..]));
-        for (header, name) in headers[1..].iter_mut().zip(&self.header_names) {
-            let bytes = producer.args.header_size as usize;
-            *header = (name.as_str(), Some(producer.payloads.take(&mut self.cursor, bytes)));
+        batch.declare_payload(bytes - ENVELOPE_BYTES, crc);
+    }
+
+    /// Appends the record with its headers, the first of which is the envelope `own` if that is
+    /// given. Returns the space of the value.
+    fn push<'b>(
+        &mut self,
+        producer: &Producer,
+        own: Option<&[u8]>,
+        batch: &'b mut BatchWriter,
+        unix_ms: i64,
+    ) -> &'b mut [u8] {
+        producer.payloads.fill(&mut self.cursor, &mut self.header_values);
+        let bytes = producer.args.header_size as usize;
+        let mut headers = [(HEADER, own.unwrap_or_default()); HEADERS_MAX + 1];
+        for (index, name) in self.header_names.iter().enumerate() {
+            headers[index + 1] = (name, &self.header_values[index * bytes..][..bytes]);
         }
-        let first = usize::from(plain.is_some());
-        batch.push(unix_ms, key, value, &headers[first..=self.header_names.len()]);
+        let headers = &headers[usize::from(own.is_none())..=self.header_names.len()];
+        batch.push(unix_ms, self.key(), self.value_bytes, headers)
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod advertised;
 pub(crate) mod agent;
 mod agent_inputs;
 mod application;
+mod batch_writer;
 mod batches;
 pub(crate) mod consumer;
 mod consumer_protocol;

@@ -7,6 +7,7 @@
 mod completion;
 mod connections;
 
+use crate::workers::batch_writer::{BatchBytes, Idempotence};
 use crate::workers::batches::{PartitionQueue, SealedBatch};
 use crate::workers::in_flight::InFlightWindow;
 use crate::workers::leaders::KnownLeaders;
@@ -95,7 +96,7 @@ pub(super) struct BatchSender {
     in_flight_windows: RefCell<Vec<InFlightWindow>>,
     refreshing: Cell<bool>,
     changed: Notify,
-    spare: RefCell<Vec<(Vec<u8>, Vec<Nanos>)>>,
+    spare: RefCell<Vec<(BatchBytes, Vec<Nanos>)>>,
     chunks: RefCell<ChunkPool>,
     scratch: RefCell<Vec<u8>>,
     /// The byte offsets in the encoded request in `scratch` at which the record batches must be
@@ -212,18 +213,19 @@ impl BatchSender {
         outcome: &mut ProducerOutcome,
     ) {
         let args = &self.producer.args;
-        if let Some(known) = &*self.identity.borrow() {
+        let idempotence = self.identity.borrow().as_ref().map(|known| {
             // Sequence numbers wrap to 0 after `i32::MAX`, as in Kafka.
             let sequence =
                 (queue.open.first_sequence - known.sequences_from[slot]) & i32::MAX as u64;
-            queue.open.builder.set_producer(
-                known.producer,
-                sequence as i32,
-                args.is_transactional(),
-            );
-        }
-        let buffers = self.spare.borrow_mut().pop().unwrap_or_default();
-        let batch = queue.seal(slot, args.compression_type, buffers);
+            Idempotence {
+                producer: known.producer,
+                base_sequence: sequence as i32,
+                is_transactional: args.is_transactional(),
+            }
+        });
+        let (spare, planned) = self.spare.borrow_mut().pop().unwrap_or_default();
+        let bytes = queue.open.writer.finish(args.compression_type, idempotence, spare);
+        let batch = queue.seal(slot, bytes, planned);
         let (bytes, opened) = (batch.bytes.len() as u64, batch.opened);
         outcome.batches += 1;
         outcome.batch_records += batch.planned.len() as u64;
