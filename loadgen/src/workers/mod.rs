@@ -7,6 +7,7 @@ mod agent_inputs;
 mod application;
 mod batch_writer;
 mod batches;
+mod checksums;
 pub(crate) mod consumer;
 mod consumer_protocol;
 mod contents;

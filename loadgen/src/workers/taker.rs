@@ -3,6 +3,7 @@
 use crate::load::envelope::{Envelope, Enveloped};
 use crate::options::args::Verify;
 use crate::verdict::result::Anomaly;
+use crate::workers::checksums::all_records_are_intact;
 use crate::workers::consumer::{Consumer, ConsumerOutcome};
 use crate::workers::events::Stream;
 use crate::workers::progress::Window;
@@ -215,7 +216,7 @@ impl RecordProcessor<'_> {
             *self.scratch = scratch;
             return;
         };
-        let full = consumer.args.verify == Verify::Full;
+        let checks_each = consumer.args.verify == Verify::Full && !all_records_are_intact(batch);
         let mut count = 0;
         let mut handed_over = 0;
         // The records of a batch normally have one producer, so its state is looked up only once.
@@ -237,7 +238,7 @@ impl RecordProcessor<'_> {
                 continue;
             };
             let envelope = own.envelope;
-            if full && !own.is_intact() {
+            if checks_each && !own.is_intact() {
                 outcome.corrupt += 1;
                 outcome.report_anomaly(self.anomaly(
                     "damaged record",
