@@ -18,6 +18,7 @@ use client::partition_of_key;
 use model::limits;
 use runtime::clock::{self, Nanos};
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::Duration;
 
 /// The maximum number of records that a producer generates before it yields to other tasks.
@@ -32,6 +33,11 @@ const RECORD_OVERHEAD: usize = 40;
 /// The minimum grace period for sending overdue records after the measurement. The period is
 /// otherwise a tenth of the measurement.
 const GRACE_MIN: Duration = Duration::from_secs(2);
+
+/// The time at which a record's `wait` for its batch would have ended without the `idle` period.
+fn without_idle_time(wait: Range<Nanos>, idle: &Range<Nanos>) -> Nanos {
+    Nanos(wait.end.0 - idle.end.min(wait.end).since(idle.start.max(wait.start)))
+}
 
 /// Generates the records that are due and collects them into batches.
 pub(super) struct Accumulator {
@@ -57,6 +63,9 @@ pub(super) struct Accumulator {
     /// Whether the producer is behind its schedule because of backpressure from the cluster, or is
     /// still catching up from that.
     pub(super) held_back: bool,
+    /// The latest period in which the producer chose not to generate records, because it could not
+    /// have sent them. It is no lateness, and their linger time runs during it.
+    pub(super) idle: Range<Nanos>,
     late_run: Run,
 }
 
@@ -83,6 +92,7 @@ impl Accumulator {
             local_slots,
             generated: 0,
             held_back: false,
+            idle: Range::default(),
             late_run: Run::default(),
         }
     }
@@ -192,9 +202,10 @@ impl Accumulator {
             }
         }
         let queue = &mut queues[self.slot];
+        let entered = without_idle_time(planned..now, &self.idle);
         if queue.open.is_empty() {
-            queue.open.opened = now;
-            let due = now + sender.linger;
+            queue.open.opened = entered;
+            let due = entered + sender.linger;
             self.lingering.push_back((due, self.slot, queue.open.first_sequence));
             sender.list(self.slot, queue, due);
         }
@@ -209,7 +220,7 @@ impl Accumulator {
         batch.planned.push(planned);
         if self.window.contains(planned) {
             if !producer.args.without_timing {
-                let late = now.since(planned);
+                let late = entered.since(planned);
                 if self.held_back {
                     outcome.held_back_interval.record(late, 1);
                 } else {
@@ -276,5 +287,17 @@ impl Accumulator {
             };
             late.record_lower_bound(now.since(due), records);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_idle_period_is_deducted_from_a_record_delay() {
+        let idle = Nanos(100)..Nanos(200);
+        let late = |at| without_idle_time(Nanos(at)..Nanos(230), &idle).since(Nanos(at));
+        assert_eq!([90, 100, 150, 200, 220].map(late), [40, 30, 30, 30, 10]);
     }
 }

@@ -16,6 +16,10 @@ use wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
 /// The minimum interval between wake-ups. A producer then sends all records that became due in
 /// between.
 const TICK: Duration = Duration::from_micros(250);
+/// The maximum interval between wake-ups while records are due but `--max-in-flight` allows no
+/// request. It bounds the work that waits for the next response, and the part of a pause of this
+/// thread that can pass for a wait for that response.
+const IDLE_MAX: Duration = Duration::from_millis(1);
 /// The interval at which a task checks whether the run was stopped. The transaction coordinator
 /// then has `STOP_GRACE` to respond.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -173,16 +177,25 @@ async fn produce(sender: &Rc<BatchSender>, accumulator: &mut Accumulator) {
         }
         let full = sender.buffered_bytes.get() >= args.buffer_memory;
         if burst >= BURST_RECORDS && !full {
-            runtime::yield_now().await;
+            timer::next_turn().await;
             continue;
         }
         let mut wake_at = if full { now + RETRY } else { next_due.max(next_tick(now)) };
         if let Some(due) = linger_end {
             wake_at = wake_at.min(due.max(next_tick(now)));
         }
-        wake_at = transaction_ends.map_or(wake_at, |at| wake_at.min(at));
+        let [wake_at, idle_end] =
+            [wake_at, now + IDLE_MAX].map(|at| transaction_ends.map_or(at, |end| at.min(end)));
         if full {
             sender.until_changed_or(wake_at).await;
+            continue;
+        }
+        if sender.room() == 1 {
+            // A request that is ready goes first, because it takes the remaining room.
+            runtime::yield_now().await;
+        }
+        if wake_at < idle_end && sender.room() == 0 {
+            accumulator.idle = now..sender.until_room_or(idle_end).await;
         } else {
             timer::sleep_until(wake_at).await;
         }

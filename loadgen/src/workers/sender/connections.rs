@@ -72,6 +72,7 @@ impl BatchSender {
             let why = loop {
                 let received =
                     receive_frame(&socket, &mut buffer, &mut pool).await.map_err(String::from);
+                state.end_idle_time();
                 match received.and_then(|frame| state.on_response(&lane, &frame, version)) {
                     Ok(()) => {}
                     Err(why) => break why,
@@ -205,12 +206,14 @@ impl BatchSender {
     }
 
     async fn until_room_for_request(&self, lane: &Lane) {
-        let has_room = || lane.in_flight.borrow().len() < self.producer.args.max_in_flight as usize;
+        let has_room = || self.room_in(lane) > 0;
         if has_room() {
             return;
         }
         let began = clock::now();
         self.changed.until(|| has_room().then_some(())).await;
+        // The response also wakes an idle producer, whose due records belong in this request.
+        runtime::yield_now().await;
         let window = self.producer.progress.window();
         let waited = clock::now().min(window.end()).since(began.max(window.start()));
         lane.window_full_ns.set(lane.window_full_ns.get() + waited);

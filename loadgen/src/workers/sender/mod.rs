@@ -96,6 +96,8 @@ pub(super) struct BatchSender {
     in_flight_windows: RefCell<Vec<InFlightWindow>>,
     refreshing: Cell<bool>,
     changed: Notify,
+    /// The end of the latest wait in `until_room_or`.
+    idle_until: Cell<Nanos>,
     spare: RefCell<Vec<(BatchBytes, Vec<Nanos>)>>,
     chunks: RefCell<ChunkPool>,
     scratch: RefCell<Vec<u8>>,
@@ -142,6 +144,7 @@ impl BatchSender {
             ),
             refreshing: Cell::new(false),
             changed: Notify::default(),
+            idle_until: Cell::default(),
             spare: RefCell::default(),
             chunks: RefCell::new(ChunkPool::new(REQUEST_CHUNK_BYTES, 64, 0)),
             scratch: RefCell::default(),
@@ -253,6 +256,29 @@ impl BatchSender {
         let mut changed = false;
         let notified = self.changed.until(|| std::mem::replace(&mut changed, true).then_some(()));
         race(notified, timer::sleep_until(at)).await;
+    }
+
+    /// The number of further requests that `--max-in-flight` allows to one leader.
+    fn room_in(&self, lane: &Lane) -> usize {
+        (self.producer.args.max_in_flight as usize).saturating_sub(lane.in_flight.borrow().len())
+    }
+
+    /// The highest number of further requests that `--max-in-flight` allows to any leader.
+    pub(super) fn room(&self) -> usize {
+        self.lanes.borrow().iter().map(|lane| self.room_in(lane)).max().unwrap_or(0)
+    }
+
+    /// Waits until a request can be sent, or until `at`. Returns the time from which the caller
+    /// should have run, so that it can measure how late it is.
+    pub(super) async fn until_room_or(&self, at: Nanos) -> Nanos {
+        self.idle_until.set(at);
+        timer::before(Some(at), self.changed.until(|| (self.room() > 0).then_some(()))).await;
+        self.end_idle_time();
+        self.idle_until.get()
+    }
+
+    fn end_idle_time(&self) {
+        self.idle_until.set(self.idle_until.get().min(clock::now()));
     }
 
     pub(super) fn send_ready(self: &Rc<Self>, now: Nanos) {
