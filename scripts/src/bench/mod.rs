@@ -4,6 +4,7 @@ pub(crate) mod backends;
 pub(crate) mod comparison;
 pub(crate) mod deployment;
 pub(crate) mod failover;
+pub(crate) mod generator;
 pub(crate) mod measure;
 pub(crate) mod produce_latency;
 pub(crate) mod profile;

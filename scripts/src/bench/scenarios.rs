@@ -1,13 +1,27 @@
 //! Selects a benchmark of whole brokers by its name.
 
 use crate::bench::comparison::suites::{Extent, ONE_NODE, Suite, THREE_NODES};
-use crate::bench::{backends, failover, produce_latency, quotas, restart, scale, sink, tiered};
+use crate::bench::{
+    backends, failover, generator, produce_latency, quotas, restart, scale, sink, tiered,
+};
 use crate::support::steps::{self, Done};
 use std::path::PathBuf;
 
-pub(crate) const NAMES: [&str; 13] = [
-    "kafka", "replicas", "latency", "reads", "failover", "restart", "quotas", "tiered", "bucket",
-    "backends", "limits", "wide", "sink",
+pub(crate) const NAMES: [&str; 14] = [
+    "kafka",
+    "replicas",
+    "latency",
+    "reads",
+    "failover",
+    "restart",
+    "quotas",
+    "tiered",
+    "bucket",
+    "backends",
+    "limits",
+    "wide",
+    "sink",
+    "generator",
 ];
 
 /// The options that only some scenarios accept.
@@ -56,6 +70,7 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
         "limits" => scale::limits(),
         "wide" => scale::cluster(),
         "sink" => sink::run(rounds, options.baseline.as_deref()),
+        "generator" => generator::run(rounds),
         _ => Err(format!("there is no benchmark named {scenario}")),
     }
 }
