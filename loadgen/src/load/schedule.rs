@@ -287,6 +287,14 @@ impl Schedule {
         }
     }
 
+    /// The scheduled send time of the record that comes this many after the next, if there is a
+    /// schedule. With Poisson arrivals, it is the expected time.
+    pub(crate) fn due_after(&self, records: usize) -> Option<Nanos> {
+        let record = self.record + records as f64 * self.producers;
+        let seconds = self.plan.as_ref()?.seconds_of(&mut { self.cursor }, record);
+        Some(Nanos(self.start.0 + (seconds * 1e9) as u64))
+    }
+
     /// Skips all records scheduled before `end` without iterating over them. Returns them in
     /// groups, each as (due time of its middle record, record count). With Poisson arrivals, the
     /// counts are expected values.

@@ -43,6 +43,10 @@ fn without_idle_time(wait: Range<Nanos>, idle: &Range<Nanos>) -> Nanos {
 pub(super) struct Accumulator {
     partitioner: Partitioner,
     batch_size: usize,
+    /// The most bytes that one record adds to a batch.
+    record_bytes_max: usize,
+    /// An upper bound of the size of the open batches that can still grow.
+    open_bytes_max: usize,
     /// The number of producers in the run. It is cached, because computing it queries the kernel
     /// for the CPUs.
     producers: u64,
@@ -63,7 +67,7 @@ pub(super) struct Accumulator {
     /// Whether the producer is behind its schedule because of backpressure from the cluster, or is
     /// still catching up from that.
     pub(super) held_back: bool,
-    /// The latest period in which the producer chose not to generate records, because it could not
+    /// The latest period in which the producer chose not to generate records, because it would not
     /// have sent them. It is no lateness, and their linger time runs during it.
     pub(super) idle: Range<Nanos>,
     late_run: Run,
@@ -79,13 +83,20 @@ impl Accumulator {
         let local_slots: Vec<usize> =
             (0..slots).filter(|_| args.rack_aware_partitioner).filter(is_local).collect();
         let first = producer.number * slots / args.producer_count().max(1) % slots;
+        let contents = Contents::new(producer);
+        let record_bytes_max = args.value_bytes_max()
+            + args.key_bytes() as usize
+            + contents.header_bytes()
+            + RECORD_OVERHEAD;
         Self {
+            record_bytes_max,
+            open_bytes_max: 0,
             partitioner: args.partitioner(),
             batch_size: (args.batch_size as usize).max(limits::BATCH_HEADER_BYTES),
             producers: args.producer_count() as u64,
             window: producer.progress.window(),
             schedule: producer.schedule.clone(),
-            contents: Contents::new(producer),
+            contents,
             transaction_starts: vec![0; slots],
             lingering: VecDeque::new(),
             slot: local_slots.get(first % local_slots.len().max(1)).copied().unwrap_or(first),
@@ -218,6 +229,8 @@ impl Accumulator {
         };
         self.contents.put(producer, &envelope, &mut batch.writer, unix_ms);
         batch.planned.push(planned);
+        let others = if self.partitioner == Partitioner::Sticky { 0 } else { self.open_bytes_max };
+        self.open_bytes_max = others.max(batch.writer.len());
         if self.window.contains(planned) {
             if !producer.args.without_timing {
                 let late = entered.since(planned);
@@ -251,7 +264,16 @@ impl Accumulator {
             }
             self.lingering.pop_front();
         }
+        if self.partitioner != Partitioner::Sticky {
+            self.open_bytes_max = 0;
+        }
         None
+    }
+
+    /// The earliest time at which a record can find its batch full, if there is a schedule.
+    pub(super) fn next_full_batch(&self) -> Option<Nanos> {
+        let room = self.batch_size.saturating_sub(self.open_bytes_max);
+        self.schedule.due_after(room / self.record_bytes_max)
     }
 
     /// The ranges of sequence numbers generated since the last call, each with its partition's

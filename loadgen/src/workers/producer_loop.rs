@@ -16,9 +16,8 @@ use wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
 /// The minimum interval between wake-ups. A producer then sends all records that became due in
 /// between.
 const TICK: Duration = Duration::from_micros(250);
-/// The maximum interval between wake-ups while records are due but `--max-in-flight` allows no
-/// request. It bounds the work that waits for the next response, and the part of a pause of this
-/// thread that can pass for a wait for that response.
+/// The maximum interval between wake-ups while records are due but no request is. It bounds the
+/// work that precedes the next request, and the part of a pause of this thread that goes unnoticed.
 const IDLE_MAX: Duration = Duration::from_millis(1);
 /// The interval at which a task checks whether the run was stopped. The transaction coordinator
 /// then has `STOP_GRACE` to respond.
@@ -184,8 +183,10 @@ async fn produce(sender: &Rc<BatchSender>, accumulator: &mut Accumulator) {
         if let Some(due) = linger_end {
             wake_at = wake_at.min(due.max(next_tick(now)));
         }
-        let [wake_at, idle_end] =
-            [wake_at, now + IDLE_MAX].map(|at| transaction_ends.map_or(at, |end| at.min(end)));
+        let lingered_at = linger_end.unwrap_or(next_due + sender.linger).min(next_due + IDLE_MAX);
+        let ready_at = accumulator.next_full_batch().map_or(now, |at| at.min(lingered_at));
+        let [wake_at, idle_end, ready_at] = [wake_at, now + IDLE_MAX, ready_at]
+            .map(|at| transaction_ends.map_or(at, |end| at.min(end)));
         if full {
             sender.until_changed_or(wake_at).await;
             continue;
@@ -196,6 +197,9 @@ async fn produce(sender: &Rc<BatchSender>, accumulator: &mut Accumulator) {
         }
         if wake_at < idle_end && sender.room() == 0 {
             accumulator.idle = now..sender.until_room_or(idle_end).await;
+        } else if wake_at < ready_at && sender.has_room_everywhere() {
+            accumulator.idle = now..ready_at;
+            timer::sleep_until(ready_at).await;
         } else {
             timer::sleep_until(wake_at).await;
         }

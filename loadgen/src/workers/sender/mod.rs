@@ -268,6 +268,10 @@ impl BatchSender {
         self.lanes.borrow().iter().map(|lane| self.room_in(lane)).max().unwrap_or(0)
     }
 
+    pub(super) fn has_room_everywhere(&self) -> bool {
+        self.lanes.borrow().iter().all(|lane| self.room_in(lane) > 0)
+    }
+
     /// Waits until a request can be sent, or until `at`. Returns the time from which the caller
     /// should have run, so that it can measure how late it is.
     pub(super) async fn until_room_or(&self, at: Nanos) -> Nanos {
