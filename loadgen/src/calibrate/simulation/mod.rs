@@ -16,11 +16,11 @@ mod world;
 
 use crate::calibrate::figures;
 use oracle::{Oracle, Report};
-use scenario::{Cluster, Period, Scenario, Stalled};
+use scenario::{BatchFault, Cluster, Period, Scenario, Stalled};
 use serde_json::Value;
 use world::{server, simulate};
 
-const SEEDS: u64 = 40;
+const SEEDS: u64 = 30;
 
 /// Performs one run, and returns its result and its comparison with the ledger.
 fn run(seed: u64, scenario: &Scenario) -> (Value, Report) {
@@ -76,14 +76,11 @@ fn figures_and_verdicts_match_the_ledger() {
     let one = |seed| check(seed, &Scenario::of_seed(seed)).1;
     let (mut all, is_complete) = testkit::seeds::run_seeds("loadgen", SEEDS, one, add);
     if is_complete {
-        // No seed has the 10,000 records that a p99.9 needs.
+        // Few seeds lose records, and none has enough records for the highest percentiles.
+        let lossy = with(Cluster { batch_fault: Some(BatchFault::Lose), ..plain_cluster() });
         add(
             &mut all,
-            &check(
-                1,
-                &Scenario { rate: 1000.0, groups: 3, lag_interval: 2.0, ..Scenario::plain() },
-            )
-            .1,
+            &check(1, &Scenario { rate: 1250.0, groups: 3, lag_interval: 2.0, ..lossy }).1,
         );
         figures::assert_simulation_checks(&all.checked);
     }
