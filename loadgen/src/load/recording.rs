@@ -101,7 +101,16 @@ impl FromStr for Recording {
     type Err = String;
 
     fn from_str(path: &str) -> Result<Self, String> {
-        let text = text_file::read(path).map_err(|error| format!("{path}: {error}"))?;
+        // XLSX and ODS files are ZIP archives, and XLS files are compound documents.
+        let is_workbook = |bytes: Vec<u8>| {
+            bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0")
+        };
+        let text = text_file::read(path).map_err(|error| {
+            match std::fs::read(path).is_ok_and(is_workbook) {
+                true => format!("{path}: this is a workbook or an archive; save the sheet as CSV"),
+                false => format!("{path}: {error}"),
+            }
+        })?;
         Self::of(path, &text)
     }
 }
@@ -118,6 +127,15 @@ mod tests {
     use super::*;
 
     const HEAD: &str = "at_ms,key,key_bytes,value_bytes";
+
+    #[test]
+    fn workbook_is_refused_with_the_advice_to_save_it_as_csv() {
+        let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "workbook").unwrap();
+        let path = dir.path().join("recording.xlsx");
+        std::fs::write(&path, b"PK\x03\x04\x14\0").unwrap();
+        let why = path.to_str().unwrap().parse::<Recording>().unwrap_err();
+        assert!(why.contains("save the sheet as CSV"), "{why}");
+    }
 
     #[test]
     fn recording_is_sorted_by_time_and_replays_in_a_loop() {
