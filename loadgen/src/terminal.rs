@@ -23,6 +23,13 @@ pub(crate) fn print_status(line: &str) {
     write_line(std::io::stderr(), line);
 }
 
+/// Erases the unfinished line of a terminal, so that a message does not continue it.
+pub(crate) fn erase_progress_line() {
+    if std::io::IsTerminal::is_terminal(&std::io::stderr()) {
+        let _ = write!(std::io::stderr(), "\r\x1b[2K");
+    }
+}
+
 fn write_line(mut stream: impl Write, line: &str) {
     match cfg!(test) {
         // The test harness captures only what this macro prints.

@@ -6,7 +6,7 @@ use crate::exit::Failure;
 use crate::options::args::Args;
 use crate::options::faults::Fault;
 use crate::run::proxy::{ProxiedListener, Proxy};
-use crate::terminal::status;
+use crate::terminal::{erase_progress_line, status};
 use model::text::Secrets;
 use runtime::fs::{self, TemporaryDir};
 use runtime::left_memory::OrphanedMemory;
@@ -450,6 +450,7 @@ fn until_ready(
         let _ = runtime::thread::spawn("broker-log", None, move || {
             for line in BufReader::new(stderr).lines().map_while(Result::ok) {
                 if is_shown(&line, is_muted.load(Relaxed)) {
+                    erase_progress_line();
                     status!("broker: {}", secrets.redact(&line));
                 }
             }
