@@ -268,11 +268,16 @@ fn shortfall(result: &RunResult) -> Option<String> {
         let is_given = !advice.is_empty() && !result.only_consumers_fell_behind();
         return is_given.then(|| advice.trim_start().to_owned());
     }
+    let offered_per_s = match result.option("num-records").as_str() {
+        "default" => throughput.offered_records as f64 / result.measured_s,
+        // Such a run lasts longer than its schedule.
+        _ => throughput.queue_growth_per_s / (1.0 - throughput.schedule_met),
+    };
     Some(format!(
         "The cluster acknowledged {} of the {} records/s offered ({:.1} %), so the latencies include \
          a growing queue.{advice}",
         thousands(throughput.acknowledged_per_s),
-        thousands(throughput.offered_records as f64 / result.measured_s),
+        thousands(offered_per_s),
         throughput.schedule_met * 100.0,
     ))
 }
@@ -298,8 +303,7 @@ fn undelivered(result: &RunResult) -> Option<String> {
 /// Whether the lag grew in a run that this does not fail, because slow or late consumers are its
 /// purpose or because it has no target rate.
 fn has_slow_consumers(result: &RunResult) -> bool {
-    let has_backlog = result.backlog.is_some() || result.cold_reads.is_some();
-    result.has_growing_lag() && !has_backlog && result.reason(Cause::ConsumersBehind).is_none()
+    result.has_growing_lag() && result.reason(Cause::ConsumersBehind).is_none()
 }
 
 pub(super) fn slow_consumers(result: &RunResult) -> Option<String> {

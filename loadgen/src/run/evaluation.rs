@@ -50,6 +50,8 @@ fn throughput(
         None => produced.acked_in_window,
     };
     let met = validity::schedule_met(found, produced);
+    let scheduled = found.monitor.accounting.history.scheduled_part(found.window);
+    let scheduled_s = scheduled.seconds().max(1e-3);
     let record_bytes = match produced.sent {
         0 => produced.raw_bytes as f64 / produced.batch_records.max(1) as f64,
         sent => produced.sent_bytes as f64 / sent as f64,
@@ -61,14 +63,18 @@ fn throughput(
         consumed_records: consumed.total.consumed,
         acknowledged_per_s: goodput as f64 / seconds,
         sent_per_s: Some(produced.sent_in_window as f64 / seconds),
-        queue_growth_per_s: offered as f64 * (1.0 - met) / seconds,
+        queue_growth_per_s: offered as f64 * (1.0 - met) / scheduled_s,
         consumed_per_s: consumed.total.consumed_in_window as f64 / seconds,
         record_bytes,
         schedule_met: met,
     }
 }
 
-fn latencies(produced: &ProducerOutcome, consumed: &Consumed) -> Latencies {
+fn latencies(
+    found: &Measurements<'_>,
+    produced: &ProducerOutcome,
+    consumed: &Consumed,
+) -> Latencies {
     let mut latency = Latencies {
         produce: LatencyFound::of(&produced.ack),
         end_to_end: LatencyFound::of(&consumed.e2e),
@@ -81,6 +87,13 @@ fn latencies(produced: &ProducerOutcome, consumed: &Consumed) -> Latencies {
         consumer_lateness: LatencyFound::of(&consumed.total.thread.delay),
     };
     limits::mark_spoiled(&mut latency);
+    // The slowest records are missing from the end-to-end latencies if they were never sent or the
+    // groups did not drain, so every percentile is a lower bound.
+    let groups = if found.args.consumer_count() == 0 { 0 } else { u64::from(found.args.groups) };
+    let unread = (produced.acked * groups).saturating_sub(consumed.total.consumed);
+    let open = produced.unsent * groups + if found.drain.is_complete { 0 } else { unread };
+    (latency.end_to_end.open, latency.end_to_end.at_least_from_ms) =
+        (open, (open > 0).then_some(0.0));
     latency
 }
 
@@ -197,7 +210,7 @@ pub(crate) fn evaluate(mut found: Measurements<'_>) -> RunResult {
     let verification = verify(&found, &mut consumed);
     let throughput = throughput(&found, &produced, &consumed);
     let (latency, lag, met) =
-        (latencies(&produced, &consumed), lag(&found), throughput.schedule_met);
+        (latencies(&found, &produced, &consumed), lag(&found), throughput.schedule_met);
     let limited = own_limit(&found, &produced, &consumed, (&latency, &lag), met);
     let (mut invalid, notes) = invalid_reasons_and_notes(
         &found,

@@ -1,7 +1,8 @@
 //! Decides whether a run is valid, which side was the bottleneck, and which caveats apply.
 
 use crate::options::args::{Acks, Args};
-use crate::run::accounting::keeping_up::{ACHIEVED_MIN, SHORT_S};
+use crate::run::accounting::keeping_up::ACHIEVED_MIN;
+use crate::run::accounting::waits::SHORT_S;
 use crate::run::limits::Limited;
 use crate::run::measurements::{AbortReason, Consumed, Measurements, Reread};
 use crate::verdict::assertions::Assertion;
@@ -11,6 +12,8 @@ use crate::workers::producer::ProducerOutcome;
 
 /// A consumer that spends this fraction of the measurement in `--consumer-delay` is slow on purpose.
 const BUSY_ON_PURPOSE: f64 = 0.5;
+/// After reading a backlog, groups get as long again, and this many seconds, for the remaining lag.
+const CATCH_UP_S: f64 = 1.0;
 /// CPU steal time above this fraction gets a note.
 const STOLEN_MAX: f64 = 0.02;
 /// A fault that starts more than this number of seconds after its scheduled time causes a note in
@@ -54,7 +57,15 @@ pub(super) fn consumers_behind(
     acknowledged_per_s: f64,
 ) -> Option<Reason> {
     let args = found.args;
-    let pauses_groups = args.backlog + args.cold_backlog > 0.0 || args.scale_consumers;
+    // A backlog explains a lag until the groups have read it.
+    let backlog = found.backlog.as_ref().map(|one| one.read_from_s.zip(one.caught_up_s));
+    let cold = found.cold_reads.as_ref().map(|one| one.read_from_s.zip(one.read_s));
+    let is_unread = |read: Option<(f64, f64)>| {
+        read.is_none_or(|(from_s, took_s)| {
+            from_s + 2.0 * took_s + CATCH_UP_S > found.window.seconds()
+        })
+    };
+    let pauses_groups = backlog.into_iter().chain(cold).any(is_unread) || args.scale_consumers;
     if args.plan().is_none() || found.abort.is_some() || pauses_groups {
         return None;
     }
@@ -113,7 +124,10 @@ fn unsettled(found: &Measurements<'_>, produced: &ProducerOutcome) -> Option<u64
     let load_s = UNSETTLED_S + produced.pace.burst_period_s();
     let much = (offered * UNSETTLED_SHARE).max(offered / found.window.seconds() * load_s);
     let long = found.window.seconds() >= SHORT_S && found.args.num_records.is_none();
-    (produced.skipped > 0 || long && drained > much)
+    // A falling rate also leaves fewer records in flight at the end than at the start.
+    let had_queue =
+        || found.monitor.accounting.history.initial_excess_s(found.window) > UNSETTLED_S;
+    (produced.skipped > 0 || long && drained > much && had_queue())
         .then_some(produced.skipped + produced.acked_of_warmup)
 }
 

@@ -225,14 +225,13 @@ impl Assertion {
     /// Whether the true value may be higher than the measured one, which then cannot satisfy an
     /// upper limit: an outage did not end, or records were never acknowledged or never processed.
     fn is_lower_bound(&self, found: f64, result: &RunResult) -> bool {
-        match self.metric.split_once('.').unwrap_or_default().0 {
-            "outage" => result.faults.iter().any(|one| one.outage_is_open),
-            "produce" | "ack" => {
-                result.latency.produce.at_least_from_ms.is_some_and(|ms| found >= ms)
-            }
-            "e2e" => result.lag.drain_s.is_none(),
-            _ => false,
-        }
+        let latency = match self.metric.split_once('.').unwrap_or_default().0 {
+            "outage" => return result.faults.iter().any(|one| one.outage_is_open),
+            "produce" | "ack" => &result.latency.produce,
+            "e2e" => &result.latency.end_to_end,
+            _ => return false,
+        };
+        latency.at_least_from_ms.is_some_and(|ms| found >= ms)
     }
 
     pub(crate) fn evaluate(&self, result: &RunResult) -> Objective {

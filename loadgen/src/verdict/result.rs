@@ -365,7 +365,8 @@ pub(crate) struct LatencyFound {
     pub(crate) max_ms: f64,
     /// The number of samples, which are records unless the histogram says otherwise.
     pub(crate) count: u64,
-    /// The number of records that failed or were never sent. Their latencies are lower bounds.
+    /// The number of records that failed or were never sent. Their latencies are lower bounds. The
+    /// end-to-end histogram omits records that were never sent or read, and counts them here.
     pub(crate) open: u64,
     /// Percentiles at or above this value may be lower bounds.
     pub(crate) at_least_from_ms: Option<f64>,

@@ -179,3 +179,29 @@ fn a_run_with_num_records_measures_its_rates_until_the_last_acknowledgement() {
         .map(|name| result["throughput"][name].as_f64().unwrap());
     assert!((198.0..201.0).contains(&rates[0]) && (95.0..101.0).contains(&rates[1]), "{rates:?}");
 }
+
+#[test]
+fn a_falling_rate_or_a_long_linger_time_leaves_no_queue_from_the_warm_up() {
+    let long = Cluster { round_trip: 0.5, ..plain_cluster() };
+    let falling = Scenario { warmup: 1.0, max_in_flight: 100, ..with(long) };
+    assert_eq!(result_of(1, "--rate-profile ramp:200..20", &falling)["outcome"], "passed");
+    let lingering = Scenario { warmup: 1.0, linger: 1.0, duration: 3.5, ..Scenario::plain() };
+    assert_eq!(result_of(1, "--rate 100", &lingering)["outcome"], "passed");
+}
+
+#[test]
+fn a_backlog_that_was_read_does_not_excuse_a_later_stall_of_fetches() {
+    let stall = Some((Stalled::Fetch, Period::once(2.5, 4.0)));
+    let result =
+        result_of(1, "--rate 200 --backlog 10KB", &with(Cluster { stall, ..plain_cluster() }));
+    assert_eq!(result["outcome"], "overloaded");
+}
+
+#[test]
+fn an_end_to_end_objective_does_not_pass_without_the_records_that_were_never_sent() {
+    let stall = Some((Stalled::Produce, Period::once(3.0, 5.0)));
+    let scenario =
+        Scenario { buffer_memory: Some(2000), ..with(Cluster { stall, ..plain_cluster() }) };
+    let result = result_of(1, "--rate 200 --assert e2e.p90<=100ms", &scenario);
+    assert_eq!(result["objectives"][0]["outcome"], "INCONCLUSIVE");
+}

@@ -264,6 +264,11 @@ impl<'r> Oracle<'r> {
         }
         let open = self.unsent() + self.count_measured(|record| record.is_rejected);
         self.within("latency/produce/open", Bounds::around(open, f64::from(margin > 0.0)));
+        let groups = self.scenario.active_groups() as f64;
+        if self.has_drained() {
+            let unsent = Bounds::around(self.unsent(), f64::from(margin > 0.0));
+            self.within("latency/end_to_end/open", unsent.map(|records| records * groups));
+        }
         let has_bound = self.reported("latency/produce/at_least_from_ms").is_number();
         let has_open = self.reported("latency/produce/open") != 0;
         self.require("latency/produce/at_least_from_ms", has_bound == has_open, has_open);

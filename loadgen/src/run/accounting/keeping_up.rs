@@ -2,9 +2,9 @@
 //! acknowledgements.
 //!
 //! Records that are pending at the end of the measurement are a shortfall. The one exception is a
-//! level wait: the oldest of them has waited no longer than records did in each of the first three
-//! quarters, as behind a long link or with responses in bursts.
+//! level wait (see `waits`).
 
+use super::waits::{BRIEF_STALL_S, Waits};
 use crate::options::args::{Args, Isolation};
 use crate::workers::progress::Window;
 use runtime::clock::Nanos;
@@ -12,13 +12,6 @@ use std::time::Duration;
 
 /// The fraction of its input that a side must complete during the measurement.
 pub(crate) const ACHIEVED_MIN: f64 = 0.99;
-/// In a measurement shorter than this number of seconds, one brief stall is a large part of the
-/// records. A wait may then grow by `BRIEF_STALL_S`.
-pub(crate) const SHORT_S: f64 = 2.0;
-/// A stall that begins this shortly before the end does not end a level wait.
-const BRIEF_STALL_S: f64 = 0.5;
-/// A level wait may grow by this fraction of the measurement.
-const GROWTH_MAX: f64 = 0.0025;
 /// The time between checkpoints is this fraction of the measurement, within `STEP_S`.
 const STEP_SHARE: f64 = 0.005;
 const STEP_S: (f64, f64) = (0.005, 0.1);
@@ -62,6 +55,7 @@ pub(crate) struct History {
     schedule_s: Option<f64>,
     /// The time for which the settings of the run withhold records from consumers.
     withheld_s: f64,
+    linger_s: f64,
     checkpoints: Vec<Checkpoint>,
     last_acknowledged: Nanos,
     last_processed: Vec<Nanos>,
@@ -94,6 +88,7 @@ impl History {
             step: Duration::from_secs_f64(step.max(length * groups as f64 / WAITS_MAX)),
             schedule_s,
             withheld_s: (transaction_ms + f64::from(fetch_ms)) / 1e3,
+            linger_s: args.linger_ms / 1e3,
             checkpoints: Vec::new(),
             last_acknowledged: Nanos(0),
             last_processed: vec![Nanos(0); groups],
@@ -140,46 +135,37 @@ impl History {
         by(window.end()) - by(window.start())
     }
 
-    /// Whether a wait was level. `waits` has its seconds at each checkpoint, `overrun_s` is the time
-    /// that the side needed after its last input, and `allowed_s` is a wait that needs no precedent.
-    fn is_level(&self, window: Window, waits: &[f64], overrun_s: f64, allowed_s: f64) -> bool {
-        let (length, step) = (window.seconds(), self.step.as_secs_f64());
-        let between = |from: f64, to: f64| {
-            let times = self.checkpoints.iter().map(|one| seconds(window.start(), one.at));
-            times.zip(waits).filter(move |(at, _)| *at > from && *at <= to).map(|(_, wait)| *wait)
-        };
-        let quarter = length / 4.0;
-        let peak =
-            |number: f64| between(number * quarter, (number + 1.0) * quarter).fold(0.0, f64::max);
-        let level = [0.0, 1.0, 2.0].map(peak).into_iter().fold(quarter, f64::min);
-        let margin = step + GROWTH_MAX * length + allowed_s;
-        let limit = level + margin;
-        let mut closing = between(length - BRIEF_STALL_S.min(length / 8.0).max(step), length);
-        if length < SHORT_S {
-            // No wait within so short a measurement can show an outage, but the time after it can.
-            let limit = limit + BRIEF_STALL_S;
-            return overrun_s <= limit + BRIEF_STALL_S
-                && closing.next_back().is_none_or(|wait| wait <= limit);
+    /// The waits at the checkpoints, which `seconds` gives in their order.
+    fn waits(&self, window: Window, seconds: impl Iterator<Item = f64>) -> Waits {
+        let times = self.checkpoints.iter().map(|one| window.second_of(one.at));
+        Waits {
+            points: times.zip(seconds).collect(),
+            length: window.seconds(),
+            step: self.step.as_secs_f64(),
+            gap: window.seconds() / self.acknowledged_in(window).max(1) as f64,
         }
-        // With responses in bursts, a queue shows in the lowest wait. That varies by a few gaps between
-        // records.
-        let lowest = |number: f64| {
-            between(number * quarter, (number + 1.0) * quarter).fold(f64::MAX, f64::min)
-        };
-        let gaps_s = 5.0 * length / self.acknowledged_in(window).max(1) as f64;
-        closing.any(|wait| wait <= limit) && lowest(3.0) <= lowest(1.0) + margin + step + gaps_s
     }
 
-    /// Whether the age of the oldest unacknowledged record was level.
-    pub(crate) fn are_acknowledgements_level(&self, window: Window) -> bool {
+    /// The age of the oldest unacknowledged record.
+    fn acknowledgement_waits(&self, window: Window) -> Waits {
         let mut oldest = Nanos(u64::MAX);
         let age = |checkpoint: &Checkpoint| {
             oldest = oldest.min(checkpoint.next_scheduled);
             seconds(oldest, checkpoint.at)
         };
-        let mut ages: Vec<f64> = self.checkpoints.iter().rev().map(age).collect();
-        ages.reverse();
-        self.is_level(window, &ages, seconds(window.end(), self.last_acknowledged), 0.0)
+        let ages: Vec<f64> = self.checkpoints.iter().rev().map(age).collect();
+        self.waits(window, ages.into_iter().rev())
+    }
+
+    pub(crate) fn are_acknowledgements_level(&self, window: Window) -> bool {
+        let overrun_s = seconds(window.end(), self.last_acknowledged);
+        self.acknowledgement_waits(window).is_level(overrun_s, self.linger_s)
+    }
+
+    /// The seconds by which the oldest unacknowledged record at the start of the measurement had
+    /// waited longer than records did afterwards.
+    pub(crate) fn initial_excess_s(&self, window: Window) -> f64 {
+        self.acknowledgement_waits(window).initial_excess()
     }
 
     pub(crate) fn trend(&self, group: usize, window: Window) -> Trend {
@@ -194,14 +180,13 @@ impl History {
         let (last, waited) = (last.groups[group], |wait: GroupWait| wait.waited_ns as f64 / 1e9);
         let growth = last.records as f64 - first.records as f64;
         let is_significant = growth.abs() > (1.0 - ACHIEVED_MIN) * input as f64;
-        let waits: Vec<f64> =
-            self.checkpoints.iter().map(|one| waited(one.groups[group])).collect();
+        let waits = self.checkpoints.iter().map(|one| waited(one.groups[group]));
         let overrun_s = match self.last_processed[group] {
             Nanos(0) => f64::INFINITY,
             at => seconds(self.last_acknowledged, at),
         };
         let name = if growth > 0.0 {
-            let is_level = || self.is_level(window, &waits, overrun_s, self.withheld_s);
+            let is_level = || self.waits(window, waits).is_level(overrun_s, self.withheld_s);
             if is_significant && !is_level() { "growing" } else { "stable" }
         } else if is_significant && waited(first) > waited(last) + self.withheld_s + BRIEF_STALL_S {
             "draining"
@@ -250,5 +235,10 @@ mod tests {
             }
         }
         assert!(is_level_for(0.5, |at| at.max(0.6)) && !is_level_for(0.5, |_| 5.0));
+        assert!(
+            is_level_for(1.0, |at| at + 0.3)
+                && is_level_for(1.0, |at| if at > 0.6 { 1.1 } else { at })
+        );
+        assert!(!is_level_for(1.0, |at| at / 0.7) && !is_level_for(0.2, |at| at / 0.2));
     }
 }

@@ -7,6 +7,7 @@
 pub(crate) mod keeping_up;
 pub(crate) mod lag;
 mod outstanding;
+pub(crate) mod waits;
 
 use crate::workers::events::{Event, Step, Stream};
 use crate::workers::pool::Job;
