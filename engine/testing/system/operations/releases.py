@@ -2,6 +2,7 @@
 
 import os
 import re
+import resource
 import subprocess
 from functools import partial
 from pathlib import Path
@@ -172,4 +173,8 @@ for commit in (FIRST, WITH_CLUSTERS, WITH_HANDOVERS, WITH_BALANCER):
         SCENARIOS[f"fixture_{commit}"] = partial(write_fixture, commit)
 
 if __name__ == "__main__":
+    # The releases are built without optimization. In such a build, `loadgen plan` of d3aeaa57
+    # needs more than the usual 8 MiB of stack.
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_STACK)
+    resource.setrlimit(resource.RLIMIT_STACK, (64 << 20, hard_limit))
     main(SCENARIOS)
