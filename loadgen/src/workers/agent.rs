@@ -35,6 +35,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+/// The version that a coordinator and its agents must share. The protocol's number rises whenever a
+/// message changes.
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " with agent protocol 2");
 /// The number of round trips used to estimate an agent's clock offset.
 const PINGS: u64 = 40;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -388,11 +391,10 @@ fn cpu_us() -> [u64; 2] {
 }
 
 fn prepare(share: Share) -> Result<Prepared, String> {
-    if share.version != env!("CARGO_PKG_VERSION") {
+    if share.version != VERSION {
         return Err(format!(
-            "the coordinator runs loadgen {} and this agent runs {}; use the same version",
-            share.version,
-            env!("CARGO_PKG_VERSION")
+            "the coordinator runs loadgen {} and this agent runs {VERSION}; use the same version",
+            share.version
         ));
     }
     let (mut args, copies) = share.inputs.into_args()?;
@@ -558,7 +560,7 @@ impl Coordinator {
             let wire = Wire { channel };
             let (offset, error_ns) = estimate_clock_offset(&wire, &known).await.map_err(cannot)?;
             let share = Share {
-                version: env!("CARGO_PKG_VERSION").to_owned(),
+                version: VERSION.to_owned(),
                 inputs: inputs.clone(),
                 layout: Layout::clone(&job.layout),
                 run: job.run,

@@ -15,7 +15,9 @@ pub(crate) struct Layout {
     /// by the total number of partitions.
     first: Vec<usize>,
     topic_of: Vec<usize>,
-    /// The index of each name in `topics`.
+    /// The index of each name in `topics`. An older coordinator omits it, and its request must
+    /// still reach the agent's version check.
+    #[serde(default)]
     numbers: BTreeMap<String, usize>,
     pub(crate) racks: Racks,
 }

@@ -138,6 +138,23 @@ def names_remain(release, site):
     assert not missing, sorted(missing)
 
 
+def mixed_agents(release, site):
+    """A run with an agent of another release either works or names the version as the cause."""
+    node, old = site.nodes[1].standalone(), str(RELEASES / release / "loadgen")
+    for program, coordinator in ((old, LOADGEN), (LOADGEN, old)):
+        address = f"127.0.0.1:{free_port()}"
+        line = [coordinator, "--bootstrap-server", node.address, "--agents", address]
+        line += ["--rate", "100", "--duration", "2s", "--output", site.top / address]
+        serve = [program, "agent", "--listen", address]
+        with subprocess.Popen(serve, stdout=subprocess.PIPE, text=True) as agent:
+            try:
+                assert "listening" in agent.stdout.readline()
+                done = subprocess.run(line, check=False, capture_output=True, text=True, timeout=90)
+            finally:
+                agent.kill()
+        assert done.returncode == 0 or "use the same version" in done.stderr, done.stderr
+
+
 def write_fixture(release, site):
     """Stores the directory of a killed broker for the simulator's upgrade test."""
     use(site, release)
@@ -163,6 +180,7 @@ for commit in (WITH_CLUSTERS, WITH_HANDOVERS, WITH_BALANCER):
 SCENARIOS[f"weir_cluster_lines_of_{WITH_HANDOVERS}"] = partial(
     released_inputs.weir_cluster_lines, RELEASES / WITH_HANDOVERS
 )
+SCENARIOS[f"mixed_agents_of_{WITH_BALANCER}"] = partial(mixed_agents, WITH_BALANCER)
 for commit in (FIRST, WITH_CLUSTERS, WITH_HANDOVERS, WITH_BALANCER):
     for replay in released_inputs.REPLAYS:
         SCENARIOS[f"{replay.__name__}_of_{commit}"] = partial(replay, RELEASES / commit)
