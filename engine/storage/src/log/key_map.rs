@@ -4,7 +4,7 @@
 //! A key is represented by a 128-bit hash with a random secret. A collision would lose a record,
 //! but a client cannot construct one, and the chance of one is negligible.
 
-use crate::log::read::CLOCK_CHECK_RECORDS;
+use crate::log::timestamps::CLOCK_CHECK_RECORDS;
 use model::{Offset, RecordBatch};
 use siphasher::sip128::{Hasher128, SipHasher13};
 use std::hash::Hasher;

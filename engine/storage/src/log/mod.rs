@@ -26,6 +26,7 @@ pub mod scrub;
 pub(crate) mod segment;
 pub(crate) mod segment_files;
 pub mod tail_cache;
+pub(crate) mod timestamps;
 pub(crate) mod truncate;
 pub(crate) mod verifier;
 pub(crate) mod zero_copy;
