@@ -12,8 +12,9 @@ mod support;
 mod tools;
 mod verbs;
 
+use crate::bench::regressions::{step_times, work_counts};
 use crate::bench::results::publish;
-use crate::bench::{profile, regressions, scenarios};
+use crate::bench::{profile, scenarios};
 use crate::check::{mutants, simulations, soak, tidy};
 use crate::compat::{clients, differential, exactly_once, mixed_cluster, operations, suites};
 use crate::release::{audit, deb_test, dist, image, install_test};
@@ -86,12 +87,12 @@ fn run(verb: Verb) -> Done {
             simulations::long_process_test("survives_a_power_cut", "WEIR_IMAGES", images, seed)
         }
         Verb::Mutants { only, runs, update, budget } => mutants::run(&only, runs, update, budget),
-        Verb::Bench { counts: true, .. } => regressions::check_counts(),
-        Verb::Bench { check: true, .. } => regressions::check(),
-        Verb::Bench { update: true, .. } => regressions::update(),
-        Verb::Bench { prove: true, .. } => regressions::prove(),
+        Verb::Bench { counts: true, .. } => work_counts::check_counts(),
+        Verb::Bench { check: true, .. } => work_counts::check(),
+        Verb::Bench { update: true, .. } => work_counts::update(),
+        Verb::Bench { prove: true, .. } => work_counts::prove(),
         Verb::Bench { compare: Some(commit), rounds, .. } => {
-            regressions::compare_with(&commit, rounds)
+            step_times::compare_with(&commit, rounds)
         }
         Verb::Bench { scenario, rounds, options, .. } => {
             scenarios::run(&scenario.expect("clap demands it"), rounds, &options)

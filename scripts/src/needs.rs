@@ -70,7 +70,9 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
             let commit = commit.clone();
             vec![tool(move || crates::of_commit(&commit))]
         }
-        Verb::Bench { scenario: None, .. } => vec![tool(regressions::install_valgrind)],
+        Verb::Bench { scenario: None, .. } => {
+            vec![tool(regressions::work_counts::install_valgrind)]
+        }
         Verb::Bench { scenario: Some(scenario), .. } => match scenario.as_str() {
             "kafka" | "replicas" => vec![newest_kafka()],
             _ => Vec::new(),

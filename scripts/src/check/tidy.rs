@@ -177,7 +177,7 @@ pub(crate) fn run() -> Done {
     complaints.extend(failed_seeds::complaints()?);
     complaints.extend(mutants::stale()?);
     complaints.extend(documents::stale_results());
-    complaints.extend(regressions::stale()?);
+    complaints.extend(regressions::work_counts::stale()?);
     for complaint in &complaints {
         println!("    {complaint}");
     }

@@ -59,6 +59,17 @@ pub(crate) fn output(program: &str, args: &[&str]) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
+/// Runs a command that must succeed and returns its stdout and stderr.
+pub(crate) fn capture(command: &mut Command) -> Result<(String, String), String> {
+    let output = command
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|error| format!("{}: {error}", command.get_program().display()))?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let (out, errors) = (text(&output.stdout), text(&output.stderr));
+    if output.status.success() { Ok((out, errors)) } else { Err(format!("{errors}{out}")) }
+}
+
 /// The directory that cargo builds in.
 pub(crate) fn target_dir() -> Result<PathBuf, String> {
     let metadata = output("cargo", &["metadata", "--no-deps", "--format-version=1"])?;
