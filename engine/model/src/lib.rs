@@ -24,6 +24,7 @@ pub mod text;
 pub mod time_text;
 pub mod topic;
 pub mod varint;
+pub mod visits;
 
 pub use batch_error::BatchError;
 pub use batch_filter::{BatchFilter, Filtered};

@@ -52,6 +52,8 @@ impl<'a> RecordBatch<'a> {
     /// `None` if `prefix` is shorter or the length is negative.
     #[must_use]
     pub fn total_bytes(prefix: &[u8]) -> Option<usize> {
+        // Every scan of batches needs their lengths, so it passes through here.
+        crate::visits::record();
         let length = i32::from_be_bytes(prefix.get(8..12)?.try_into().expect("4 bytes"));
         usize::try_from(length).ok()?.checked_add(BATCH_LENGTH_PREFIX_BYTES)
     }

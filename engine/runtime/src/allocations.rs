@@ -10,11 +10,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct Counting;
 
 static COUNT: AtomicU64 = AtomicU64::new(0);
+static BYTES: AtomicU64 = AtomicU64::new(0);
 
 /// The number of allocations by all threads so far, or 0 if `Counting` is not installed.
 #[must_use]
 pub fn count() -> u64 {
     COUNT.load(Ordering::Relaxed)
+}
+
+/// The total size of the allocations by all threads so far, including those that were freed.
+#[must_use]
+pub fn bytes() -> u64 {
+    BYTES.load(Ordering::Relaxed)
 }
 
 thread_local! {
@@ -44,6 +51,7 @@ pub fn peak_bytes_of<T>(work: impl FnOnce() -> T) -> (T, usize) {
 }
 
 fn record_usage(bytes: isize) {
+    BYTES.fetch_add(bytes.max(0) as u64, Ordering::Relaxed);
     // The thread-local may already be destroyed while a thread exits.
     let _ = HELD.try_with(|held| {
         let (now, peak) = held.get();

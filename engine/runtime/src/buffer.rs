@@ -363,6 +363,7 @@ impl ChunkWriter {
         // lie below `filled`.
         unsafe { copy_past_cache(bytes.as_ptr(), self.at(self.filled()), taken) };
         self.filled += taken as u32;
+        crate::copy_count::record_copy(taken);
         taken
     }
 
@@ -373,6 +374,7 @@ impl ChunkWriter {
         // this writer writes. `bytes` cannot overlap it, because shared bytes lie below `filled`.
         unsafe { self.at(self.filled()).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
         self.filled += bytes.len() as u32;
+        crate::copy_count::record_copy(bytes.len());
     }
 
     /// Shares a range of the written bytes without copying them.

@@ -14,6 +14,7 @@ pub mod budget;
 pub mod buffer;
 pub mod busy_time;
 pub mod clock;
+mod copy_count;
 mod counters;
 mod descriptor;
 pub mod disk_probe;
@@ -61,6 +62,7 @@ pub mod world;
 pub use simulated::Stopped;
 pub use slice::Slice;
 
+pub use copy_count::copied_bytes;
 pub use counters::{Counters, process_io_counters};
 
 pub use io_backend::RuntimeError;
