@@ -4,6 +4,7 @@
 
 mod brokers;
 pub(crate) mod sharer;
+pub(crate) mod transactional;
 
 #[allow(unused_imports)]
 pub(crate) use brokers::*;

@@ -2,12 +2,12 @@
 //! metadata objects, as opposed to objects with records.
 
 use crate::common::temporary;
+use crate::common::transactional::Transactional;
 use crate::restore::{
     admin, await_snapshot, await_upload, end_offset, file_named, open_transaction, refused, report,
     restored, source,
 };
 use crate::tiered_broker::{LATEST, TieredBroker, files};
-use crate::transactions::Transactional;
 use std::path::Path;
 use testkit::eventually;
 use wire::messages::*;

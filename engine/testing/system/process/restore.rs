@@ -1,10 +1,10 @@
 //! `weir remote restore` and `weir remote check`, with a directory as the object store.
 
+use crate::common::transactional::Transactional;
 use crate::common::{BrokerExt, WEIR, refusal, temporary};
 use crate::tiered_broker::{
     EARLIEST, LATEST, LATEST_TIERED, TIERED, TieredBroker, command, directory_store, files,
 };
-use crate::transactions::Transactional;
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

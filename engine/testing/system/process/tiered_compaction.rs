@@ -1,8 +1,8 @@
 //! Compaction of tiered topics in a directory that serves as the bucket.
 
 use crate::common::body;
+use crate::common::transactional::Transactional;
 use crate::tiered_broker::{EARLIEST_LOCAL, LATEST, LATEST_TIERED, TieredBroker, directory_store};
-use crate::transactions::Transactional;
 use model::{BatchBuilder, Compression, ErrorCode, Producer, RecordBatch, TopicId};
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,9 +1,9 @@
 //! Tiered storage on a standalone broker, as its clients and its operator see it.
 
 use crate::common::sharer::{ShareConsumer, acknowledgement, set_group_config};
+use crate::common::transactional::Transactional;
 use crate::common::{BrokerExt, batch, temporary};
 use crate::tiered_broker::*;
-use crate::transactions::Transactional;
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use object_store::fake::{FakeThread, Fault, SECRET_ACCESS_KEY};
 use std::time::Duration;
