@@ -53,7 +53,7 @@ async fn compacted(log: &Log) -> (Duration, u64, u64) {
         grace_ms: 0,
         map_bytes: 32 << 20,
         last_batches: BTreeMap::new(),
-        aborted: Vec::new(),
+        aborted: Default::default(),
         is_cancelled: &|| false,
         pause: &|| Duration::ZERO,
     };

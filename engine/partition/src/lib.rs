@@ -5,16 +5,16 @@
 //! decisions, high watermark advances, follower actions. Never: disk, sockets, clock.
 #![forbid(unsafe_code)]
 
+mod aborted;
 mod acks;
 mod follower;
 mod isr;
 pub mod leader;
 mod producers;
 
+pub use aborted::Aborted;
 pub use acks::{AckPoint, AckRequirement, Acks, Durability, Replication};
 pub use follower::{BatchAction, Correction, FetchMode, Follower, GAP_MAX, Position, SkipAhead};
 pub use isr::{CHECKS_UNTIL_SLOW, Decision, InSyncReplicas, NotCounted, Placement, Proposal};
 pub use leader::{Advanced, FetchError, Leader, Level};
-pub use producers::{
-    Aborted, Admission, KnownBatch, ProducerDescription, Producers, VerificationGuard,
-};
+pub use producers::{Admission, KnownBatch, ProducerDescription, Producers, VerificationGuard};

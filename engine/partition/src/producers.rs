@@ -4,9 +4,10 @@
 //! The state derives from the log's batches in order: `on_batch` is called for each, on append and
 //! during recovery.
 
+use crate::aborted::{Aborted, AbortedIndex};
 use model::limits::PRODUCERS_PER_PARTITION_MAX;
 use model::{ErrorCode, Marker, Offset, Producer, ProducerId, RecordBatch};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 /// The number of batches remembered per producer. A client has at most five requests in flight.
@@ -39,17 +40,6 @@ pub struct KnownBatch {
     pub last: Offset,
     /// The log append time, or -1 if the batch uses create time.
     pub append_time: i64,
-}
-
-/// An aborted transaction, as reported to `read_committed` consumers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Aborted {
-    /// The producer that owned the transaction.
-    pub producer: ProducerId,
-    /// The offset of the transaction's first record.
-    pub first: Offset,
-    /// The offset of the abort marker.
-    pub last: Offset,
 }
 
 /// A producer's state, as reported by DescribeProducers.
@@ -142,8 +132,7 @@ pub struct Producers {
     /// The first offset and marker offset of each transaction whose marker is not committed yet.
     /// These transactions still hold back the last stable offset.
     ending: BTreeMap<Offset, Offset>,
-    /// The aborted transactions, in ascending order of marker offset.
-    aborted: Vec<Aborted>,
+    aborted: AbortedIndex,
     /// The offsets for which `aborted` may be incomplete, because corrupt batches there could not
     /// be read. `on_corrupt_range` sets it, and `on_rescan` or the deletion of the range clears it.
     uncertain_range: Option<Range<Offset>>,
@@ -379,8 +368,7 @@ impl Producers {
             since(before).map(|first| self.open.insert(first, producer));
         }
         self.ending.retain(|_, marker| *marker < end);
-        let kept = self.aborted.partition_point(|aborted| aborted.last < end);
-        self.aborted.truncate(kept);
+        self.aborted.truncate(end);
         assert!(
             self.open.keys().next_back().is_none_or(|first| *first < end),
             "open transactions start below the log end"
@@ -401,21 +389,20 @@ impl Producers {
 
     /// The aborted transactions that have records or their marker in `from..to`.
     pub fn aborted(&self, from: Offset, to: Offset) -> impl Iterator<Item = Aborted> + '_ {
-        let at = self.aborted.partition_point(|aborted| aborted.last < from);
-        self.aborted[at..].iter().filter(move |aborted| aborted.first < to).copied()
+        self.aborted.overlapping(from, to)
     }
 
     /// Whether the list of known aborted transactions is empty.
     #[must_use]
     pub fn none_aborted(&self) -> bool {
-        self.aborted.is_empty()
+        self.aborted.len() == 0
     }
 
     /// Removes the aborted transactions with these marker offsets, once none of their records
     /// remain.
     pub fn forget_aborted(&mut self, markers: &[Offset]) {
-        let before = self.aborted.len();
-        self.aborted.retain(|aborted| !markers.contains(&aborted.last));
+        let (before, markers) = (self.aborted.len(), BTreeSet::from_iter(markers));
+        self.aborted = self.aborted.iter().filter(|one| !markers.contains(&one.last)).collect();
         self.changes += u64::from(self.aborted.len() != before);
     }
 
@@ -477,12 +464,12 @@ impl Producers {
         if rescanned.open.keys().copied().take(1).fold(end, Offset::min) < unsure.end {
             return;
         }
-        for aborted in rescanned.aborted.iter().filter(|aborted| aborted.first < unsure.end) {
-            match self.aborted.binary_search_by_key(&aborted.last, |known| known.last) {
-                Ok(at) => self.aborted[at].first = self.aborted[at].first.min(aborted.first),
-                Err(at) => self.aborted.insert(at, *aborted),
-            }
-        }
+        let found = rescanned.aborted.iter().filter(|aborted| aborted.first < unsure.end);
+        let mut all: Vec<Aborted> = self.aborted.iter().chain(found).collect();
+        // If both know a transaction, the earlier first offset wins.
+        all.sort_by_key(|aborted| (aborted.last, aborted.first));
+        all.dedup_by_key(|aborted| aborted.last);
+        self.aborted = all.into_iter().collect();
         self.uncertain_range = None;
         self.changes += 1;
     }
@@ -491,9 +478,7 @@ impl Producers {
     /// range of offsets with unknown transaction outcomes is also cleared if it lies entirely below
     /// it.
     pub fn on_log_start(&mut self, log_start: Offset) {
-        let gone = self.aborted.partition_point(|aborted| aborted.last < log_start);
-        self.changes += u64::from(gone > 0);
-        self.aborted.drain(..gone);
+        self.changes += u64::from(self.aborted.remove_below(log_start) > 0);
         self.uncertain_range.take_if(|unsure| unsure.end <= log_start);
     }
 
@@ -601,7 +586,7 @@ mod snapshot {
                 }
             }
             out.extend_from_slice(&(self.aborted.len() as u32).to_be_bytes());
-            for aborted in &self.aborted {
+            for aborted in self.aborted.iter() {
                 for number in [aborted.producer.0, aborted.first.0, aborted.last.0] {
                     out.extend_from_slice(&number.to_be_bytes());
                 }

@@ -18,10 +18,9 @@ pub use error::{ErrorScope, StorageError};
 pub use journal::journal::Journal;
 pub use journal::known::{JournalStart, KnownJournal, KnownJournals};
 pub use journal::replay::{PartitionNotes, Replay, replay, replay_known};
+pub use log::aborted_spans::{AbortedSpan, AbortedSpans};
 pub use log::cache_budget::CacheBudget;
-pub use log::compact::{
-    AbortedSpan, CleanedBatches, Cleaning, CompactionDone, CompactionPlan, DirtyStats,
-};
+pub use log::compact::{CleanedBatches, Cleaning, CompactionDone, CompactionPlan, DirtyStats};
 pub use log::handover::LogHandover;
 pub use log::key_map::KeyMap;
 pub use log::left_tails::LeftTails;

@@ -119,7 +119,6 @@ async fn open(
     let (footer, head) = (leader.archive.footer(leader.hosted.id, entry).await?, leader.head());
     let span = |&Aborted { producer, first, last }: &Aborted| AbortedSpan { producer, first, last };
     plan.aborted = footer.aborted.iter().chain(&head.aborted).map(span).collect();
-    plan.aborted.sort_by_key(|span| span.last);
     Ok(footer)
 }
 
@@ -179,7 +178,7 @@ impl Pass {
             grace_ms: cleaning::grace_ms(shard, hosted),
             map_bytes: shard.cleaner_map_bytes(),
             last_batches: hosted.producers.borrow().last_batches().collect(),
-            aborted: Vec::new(),
+            aborted: Default::default(),
             is_cancelled: &|| false,
             pause: &rest,
         };
@@ -225,7 +224,7 @@ impl Pass {
             let parts = download(leader, entry, chunks).await?;
             let batches = parts.iter().flat_map(|part| Chunk::batches(part));
             for batch in batches.filter(|batch| batch.last_offset() >= from) {
-                if !batch.is_control() && plan.aborted_span(batch).is_none() {
+                if !batch.is_control() && plan.aborted.span_of(batch).is_none() {
                     // One batch must fit, so that every pass makes progress.
                     let may_grow = !std::mem::replace(&mut self.has_keys, true);
                     if !self.map.insert_batch(batch, from, may_grow, &mut scratch, &mut pause).await
@@ -349,7 +348,8 @@ impl Pass {
                 if batch.is_transactional() && !batch.is_control() {
                     // An unreadable batch stays whole, and needs its marker too.
                     cleaning.with_data.extend(batch.producer().map(|producer| producer.id));
-                    if let Some(AbortedSpan { producer, first, last }) = plan.aborted_span(batch) {
+                    if let Some(AbortedSpan { producer, first, last }) = plan.aborted.span_of(batch)
+                    {
                         out.aborted.insert(last, Aborted { producer, first, last });
                     }
                 }

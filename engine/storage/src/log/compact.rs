@@ -11,6 +11,7 @@
 
 use crate::StorageError;
 use crate::journal::journal::Journaled;
+use crate::log::aborted_spans::AbortedSpans;
 use crate::log::index::{SegmentIndex, header_of};
 use crate::log::key_map::KeyMap;
 use crate::log::log::{Log, Reached, create_file};
@@ -39,17 +40,6 @@ const ALLOCATE_BYTES: u64 = 16 * 1024 * 1024;
 pub(super) const CLEANED_FILE: &str = "cleaned";
 const CLEANED_MAGIC: &[u8; 8] = b"WEIRCLND";
 
-/// The offsets of an aborted transaction.
-#[derive(Clone, Copy, Debug)]
-pub struct AbortedSpan {
-    /// The producer of the transaction.
-    pub producer: ProducerId,
-    /// The offset of its first record.
-    pub first: Offset,
-    /// The offset of its abort marker.
-    pub last: Offset,
-}
-
 /// The parameters of one compaction run.
 pub struct CompactionPlan<'a> {
     /// Only segments below this offset, the last stable offset, are compacted.
@@ -69,8 +59,8 @@ pub struct CompactionPlan<'a> {
     /// The last offset of each producer's last batch. That batch is kept, even if empty, to
     /// preserve the sequence number.
     pub last_batches: BTreeMap<ProducerId, Offset>,
-    /// The aborted transactions that still have records or a marker, sorted by marker offset.
-    pub aborted: Vec<AbortedSpan>,
+    /// The aborted transactions that still have records or a marker.
+    pub aborted: AbortedSpans,
     /// Returns true if the run is to be cancelled.
     pub is_cancelled: &'a dyn Fn() -> bool,
     /// Returns how long compaction pauses each time it yields to the event loop. The pause is
@@ -362,19 +352,7 @@ impl CompactionPlan<'_> {
     }
 
     fn is_aborted(&self, batch: RecordBatch<'_>) -> bool {
-        self.aborted_span(batch).is_some()
-    }
-
-    /// The aborted transaction that a batch belongs to.
-    #[must_use]
-    pub fn aborted_span(&self, batch: RecordBatch<'_>) -> Option<AbortedSpan> {
-        let producer = batch.producer().filter(|_| batch.is_transactional())?;
-        let base = batch.base_offset();
-        // The spans are sorted by marker, and only this producer's first marker after the batch can
-        // end its transaction.
-        let from = self.aborted.partition_point(|span| span.last < base);
-        let own = self.aborted[from..].iter().find(|span| span.producer == producer.id);
-        own.filter(|span| span.first <= base).copied()
+        self.aborted.span_of(batch).is_some()
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! In: batches. Out: offsets, bytes, the written and durable positions. Never: other partitions.
 
+pub(crate) mod aborted_spans;
 mod background_sync;
 pub mod cache_budget;
 pub(crate) mod compact;

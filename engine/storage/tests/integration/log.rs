@@ -525,7 +525,7 @@ fn compaction_of_cached_segments_regularly_yields_to_other_tasks() {
             grace_ms: 0,
             map_bytes: 1 << 20,
             last_batches: BTreeMap::new(),
-            aborted: Vec::new(),
+            aborted: Default::default(),
             is_cancelled: &|| false,
             pause: &rest,
         };

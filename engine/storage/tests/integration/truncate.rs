@@ -191,7 +191,7 @@ fn plan_for<'p>(log: &Log, rest: &'p dyn Fn() -> Duration) -> CompactionPlan<'p>
         grace_ms: 0,
         map_bytes: 1 << 20,
         last_batches: BTreeMap::new(),
-        aborted: Vec::new(),
+        aborted: Default::default(),
         is_cancelled: &|| false,
         pause: rest,
     }
