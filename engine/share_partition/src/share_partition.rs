@@ -228,6 +228,32 @@ impl SharePartition {
         available.map(|(first, _)| *first).or((!is_full).then_some(self.end))
     }
 
+    /// The offset after the last one at which a batch that can be acquired now may start.
+    #[must_use]
+    pub fn acquirable_end(&self, limits: &ShareLimits) -> Offset {
+        if self.end.since(self.start) < limits.in_flight_max {
+            return Offset(self.start.0.saturating_add(limits.in_flight_max));
+        }
+        let available = self.runs.values().rfind(|run| run.state == State::Available);
+        available.map_or(self.start, |run| run.last.plus(1))
+    }
+
+    /// The number of a batch's records that are available for delivery.
+    #[must_use]
+    pub fn available_in(&self, batch: &FoundBatch) -> i64 {
+        if !batch.is_deliverable {
+            return 0;
+        }
+        let overlap = |first: Offset, last: Offset| {
+            (last.min(batch.last).0 - first.max(batch.first).0 + 1).max(0)
+        };
+        let runs = self.runs.range(..=batch.last).rev();
+        let runs = runs.take_while(|(_, run)| run.last >= batch.first);
+        let available = runs.filter(|(_, run)| run.state == State::Available);
+        let tracked: i64 = available.map(|(first, run)| overlap(*first, run.last)).sum();
+        tracked + overlap(self.end, batch.last)
+    }
+
     /// Handles the batches that a read at `from` returned. Available offsets before or between them
     /// were compacted, so they are archived.
     pub fn on_found(&mut self, mut from: Offset, found: &[FoundBatch]) {

@@ -15,7 +15,7 @@ use crate::remote_storage::{lookup, reads};
 use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use crate::shard::shared_partition::{Changed, LoadState, SharedPartition};
-use crate::share_groups::batch_scan::{find, slice_acquired};
+use crate::share_groups::batch_scan::Scanned;
 use crate::share_groups::maintenance::{
     key_of, limits_of, now_ms, on_state_change, rules_of, start_lock_timer, write_dead_letters,
 };
@@ -30,7 +30,7 @@ use runtime::clock;
 use runtime::{spawn, timer};
 use share_partition::{
     AcknowledgeError, AcknowledgeType, AcknowledgedRecords, AcquireLimits, AcquiredRecords,
-    DeliveryState, MemberId, PersistentState, SharePartition, StateBatch,
+    DeliveryState, FoundBatch, MemberId, PersistentState, SharePartition, StateBatch,
 };
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -43,6 +43,12 @@ use wire::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 const RETRY: Duration = Duration::from_secs(1);
 /// The maximum time that a fetch spends checking cached share state against the share coordinators.
 const REVALIDATION_TIMEOUT: Duration = Duration::from_secs(1);
+/// The size of a fetch's first read of a partition. The records that it returns determine
+/// the size of the next read.
+const FIRST_READ_BYTES: usize = 16 * 1024;
+/// The most that a fetch reads from the disk for one partition, unless a batch is larger. Unlike
+/// cached batches, these need memory of their own.
+const DISK_BYTES_MAX: usize = 1024 * 1024;
 
 /// A member's request to acknowledge or acquire records in some partitions.
 #[derive(Clone)]
@@ -291,28 +297,84 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Reads batches. For records in the bucket, it also returns their aborted transactions.
+    /// Reads until the batches have the records that the member may acquire. Returns `None` if the
+    /// first batch must be downloaded from the bucket.
+    async fn scan(
+        &self,
+        mut offsets: Range<Offset>,
+        take: &FetchAllowance,
+    ) -> Result<Option<Scanned>, ErrorCode> {
+        let end = self.shared.window.borrow().acquirable_end(&limits_of(&self.rules));
+        let (mut scanned, mut records_left) = (Scanned::default(), take.wanted.records_max);
+        let (mut disk_bytes_left, mut read_bytes) = (DISK_BYTES_MAX, FIRST_READ_BYTES);
+        let (below, end, mut pieces) = (offsets.end, end.min(offsets.end), Vec::new());
+        loop {
+            let (before, known) = (scanned.bytes(), scanned.batches.len());
+            let wanted = read_bytes.min(take.bytes_max - before);
+            let remote = match self.read(&offsets, wanted, &mut disk_bytes_left, &mut pieces).await
+            {
+                Ok(Some(_)) if before == 0 && pieces.is_empty() => return Ok(None),
+                Ok(remote) => remote,
+                Err(error) if before == 0 => return Err(error),
+                // The intact batches are delivered, and the next fetch fails.
+                Err(_) => break,
+            };
+            // A read returns at least one batch, but only the first may exceed the fetch's limit.
+            let bytes: usize = pieces.iter().map(|piece| piece.len()).sum();
+            if before > 0 && before + bytes > take.bytes_max {
+                break;
+            }
+            let is_aborted = |producer, offsets| {
+                self.rules.read_committed && self.is_aborted(producer, offsets, remote.as_deref())
+            };
+            let wants_more = |batch: &FoundBatch| {
+                records_left -= self.shared.window.borrow().available_in(batch);
+                offsets.start = batch.last.plus(1);
+                records_left > 0 && offsets.start < end
+            };
+            let has_room = before + bytes < take.bytes_max && disk_bytes_left > FIRST_READ_BYTES;
+            // The leadership may have ended during the read, and the log may have been truncated.
+            let is_readable = below <= self.hosted.log.flushed().written;
+            if !(scanned.extend(&pieces, is_aborted, wants_more) && has_room && is_readable) {
+                break;
+            }
+            let passed = offsets.start.0 - scanned.batches[known].first.0;
+            let record_bytes = (scanned.bytes() - before).div_ceil(passed.max(1) as usize);
+            let records = records_left.min(end.since(offsets.start)) as usize;
+            // Growth bounds the number of reads if few of the records are available.
+            read_bytes = record_bytes.saturating_mul(records + records / 8).max(scanned.bytes());
+            pieces.clear();
+        }
+        Ok(Some(scanned))
+    }
+
+    /// Reads batches. For records in the bucket, it also returns their aborted transactions. A read
+    /// from the disk is limited by `disk_bytes_left`, and reduces it.
     async fn read(
         &self,
-        offsets: Range<Offset>,
-        take: &FetchAllowance,
+        offsets: &Range<Offset>,
+        bytes_max: usize,
+        disk_bytes_left: &mut usize,
         pieces: &mut Vec<SharedBytes>,
     ) -> Result<Option<Vec<Aborted>>, ErrorCode> {
         let (hosted, from, below) = (&self.hosted, offsets.start, offsets.end);
         if !hosted.is_remote(from)
-            && hosted.log.read_cached(from, take.bytes_max, below, pieces) == Read::Miss
-            && let Err(error) = hosted.log.read_shared(from, take.bytes_max, below, pieces).await
+            && hosted.log.read_cached(from, bytes_max, below, pieces) == Read::Miss
         {
-            let why = with_remedy(&error);
-            hosted.warn_limited(&event!("Failed to read the log.", offset = from, error = why));
-            return Err(ErrorCode::KafkaStorageError);
+            let read = hosted.log.read_shared(from, bytes_max.min(*disk_bytes_left), below, pieces);
+            let bytes = read.await.map_err(|error| {
+                let why = with_remedy(&error);
+                hosted.warn_limited(&event!("Failed to read the log.", offset = from, error = why));
+                ErrorCode::KafkaStorageError
+            })?;
+            *disk_bytes_left = disk_bytes_left.saturating_sub(bytes);
         }
         // An eviction during the read also drops the aborted transactions of its records.
         if !hosted.is_remote(from) {
             return Ok(None);
         }
         pieces.clear();
-        reads::read_cached(self.owner, hosted.id, (from, below), take.bytes_max, pieces).map(Some)
+        reads::read_cached(self.owner, hosted.id, (from, below), bytes_max, pieces).map(Some)
     }
 
     fn is_aborted(
@@ -367,28 +429,23 @@ impl<'a> Work<'a> {
             };
             let sure_end = || hosted.producers.borrow().read_committed_end(from, below);
             let below = if rules.read_committed { sure_end()? } else { below };
-            let mut pieces = Vec::new();
-            let remote_aborted = self.read(from..below, take, &mut pieces).await?;
+            let scanned = self.scan(from..below, take).await?;
             if shared.is_unloaded_since(began) {
                 // The state was discarded during the read. A reloaded state may end before these
                 // records, and would skip the ones in between.
                 return Ok((Vec::new(), Vec::new()));
             }
-            if remote_aborted.is_some() && pieces.is_empty() {
+            let Some(scanned) = scanned else {
                 // The end of the download wakes the member's fetch.
                 take.token.into_iter().for_each(|token| hosted.wait_for_records(token));
                 return Ok((Vec::new(), Vec::new()));
-            }
-            let found = find(&pieces, |producer, offsets| {
-                rules.read_committed
-                    && self.is_aborted(producer, offsets, remote_aborted.as_deref())
-            });
-            let batches: Vec<_> = found.iter().map(|found| found.batch).collect();
+            };
+            let batches = &scanned.batches;
             let (acquired, is_stuck, is_passed) = {
                 let mut window = shared.window.borrow_mut();
                 let (before, start) = (window.next_offset(&limits), window.start());
-                window.on_found(from, &batches);
-                let acquired = window.acquire(now_ms(), &limits, member, &batches, take.wanted);
+                window.on_found(from, batches);
+                let acquired = window.acquire(now_ms(), &limits, member, batches, take.wanted);
                 let is_stuck = acquired.is_empty() && window.next_offset(&limits) == before;
                 (acquired, is_stuck, window.start() != start)
             };
@@ -400,7 +457,7 @@ impl<'a> Work<'a> {
                 on_state_change(self.owner, &self.hosted, &self.shared);
             }
             if !acquired.is_empty() || is_stuck {
-                return Ok((slice_acquired(pieces, &found, &acquired), acquired));
+                return Ok((scanned.slice_acquired(&acquired), acquired));
             }
             // The batches had nothing to deliver, or other members acquired them first.
             timer::next_turn().await;

@@ -13,78 +13,84 @@ const PRODUCER_ID_AT: usize = 43;
 const TRANSACTIONAL: u8 = 0x10;
 const CONTROL: u8 = 0x20;
 
-/// A batch and its position in the scanned buffers.
-pub(crate) struct Found {
-    pub(crate) batch: FoundBatch,
-    bytes: Range<usize>,
-}
-
-/// Lists the whole batches in these bytes. Control batches are not deliverable, nor are
-/// transactional batches for which `is_aborted` returns true.
-pub(crate) fn find(
-    pieces: &[SharedBytes],
-    is_aborted: impl Fn(ProducerId, Range<Offset>) -> bool,
-) -> Vec<Found> {
-    let total: usize = pieces.iter().map(|piece| piece.len()).sum();
-    let (mut found, mut at) = (Vec::new(), 0);
-    while at + HEAD_BYTES <= total {
-        let mut head = [0; HEAD_BYTES];
-        copy(pieces, at, &mut head);
-        // A read ends at its byte limit, which can be inside a batch.
-        let is_whole = |bytes: &usize| at + bytes <= total;
-        let Some(bytes) = RecordBatch::total_bytes(&head).filter(is_whole) else { break };
-        let long = |from: usize| i64::from_be_bytes(head[from..from + 8].try_into().expect("8"));
-        let delta = head[LAST_OFFSET_DELTA_AT..][..4].try_into().expect("4 bytes");
-        let first = Offset(long(0));
-        let last = first.plus(i64::from(i32::from_be_bytes(delta)));
-        let producer = ProducerId(long(PRODUCER_ID_AT));
-        let attributes = head[ATTRIBUTES_AT + 1];
-        let is_aborted =
-            attributes & TRANSACTIONAL != 0 && is_aborted(producer, first..last.plus(1));
-        let is_given = attributes & CONTROL == 0 && !is_aborted;
-        found.push(Found {
-            batch: FoundBatch { first, last, is_deliverable: is_given },
-            bytes: at..at + bytes,
-        });
-        at += bytes;
-    }
-    found
-}
-
-fn copy(pieces: &[SharedBytes], mut from: usize, out: &mut [u8]) {
-    let mut filled = 0;
-    for piece in pieces {
-        if from >= piece.len() {
-            from -= piece.len();
-            continue;
-        }
-        let part = &piece[from..piece.len().min(from + out.len() - filled)];
-        out[filled..filled + part.len()].copy_from_slice(part);
-        (filled, from) = (filled + part.len(), 0);
-        if filled == out.len() {
-            return;
-        }
-    }
-}
-
-/// Slices the bytes from the first to the last batch that has acquired records.
-pub(crate) fn slice_acquired(
+/// The whole batches of consecutive reads.
+#[derive(Default)]
+pub(crate) struct Scanned {
+    pub(crate) batches: Vec<FoundBatch>,
+    /// The position in `pieces` at which each batch ends.
+    ends: Vec<usize>,
     pieces: Vec<SharedBytes>,
-    found: &[Found],
-    acquired: &[AcquiredRecords],
-) -> Vec<SharedBytes> {
-    let (Some(first), Some(last)) = (acquired.first(), acquired.last()) else { return Vec::new() };
-    let meets = |found: &&Found| found.batch.last >= first.first && found.batch.first <= last.last;
-    let mut wanted = found.iter().filter(meets).map(|found| &found.bytes);
-    let Some(begin) = wanted.next() else { return Vec::new() };
-    let range = begin.start..wanted.next_back().unwrap_or(begin).end;
-    let (mut at, mut cut) = (0, Vec::with_capacity(pieces.len()));
-    for piece in pieces {
-        let (from, to) = (range.start.max(at), range.end.min(at + piece.len()));
-        if from < to {
-            cut.push(piece.slice(from - at..to - at));
-        }
-        at += piece.len();
+}
+
+impl Scanned {
+    /// The size of the batches.
+    pub(crate) fn bytes(&self) -> usize {
+        self.position_of(self.batches.len())
     }
-    cut
+
+    fn position_of(&self, batch: usize) -> usize {
+        self.ends[..batch].last().map_or(0, |end| *end)
+    }
+
+    /// Adds the whole batches in `pieces`, up to the first for which `wants_more` returns false.
+    /// Returns whether it added any, and more are wanted. Control batches are not deliverable, nor
+    /// are transactional batches for which `is_aborted` returns true.
+    pub(crate) fn extend(
+        &mut self,
+        pieces: &[SharedBytes],
+        is_aborted: impl Fn(ProducerId, Range<Offset>) -> bool,
+        mut wants_more: impl FnMut(&FoundBatch) -> bool,
+    ) -> bool {
+        let total: usize = pieces.iter().map(|piece| piece.len()).sum();
+        let (mut rest, mut passed, mut at, mut continues) = (pieces, 0, 0, true);
+        while continues && at + HEAD_BYTES <= total {
+            while passed + rest[0].len() <= at {
+                (passed, rest) = (passed + rest[0].len(), &rest[1..]);
+            }
+            let head = head_at(rest, at - passed);
+            // A read ends at its byte limit, which can be inside a batch.
+            let is_whole = |bytes: &usize| at + bytes <= total;
+            let Some(bytes) = RecordBatch::total_bytes(&head).filter(is_whole) else { break };
+            let long = |from: usize| i64::from_be_bytes(head[from..][..8].try_into().expect("8"));
+            let delta = head[LAST_OFFSET_DELTA_AT..][..4].try_into().expect("4 bytes");
+            let first = Offset(long(0));
+            let last = first.plus(i64::from(i32::from_be_bytes(delta)));
+            let producer = ProducerId(long(PRODUCER_ID_AT));
+            let attributes = head[ATTRIBUTES_AT + 1];
+            let is_deliverable = attributes & CONTROL == 0
+                && !(attributes & TRANSACTIONAL != 0 && is_aborted(producer, first..last.plus(1)));
+            let batch = FoundBatch { first, last, is_deliverable };
+            self.ends.push(self.bytes() + bytes);
+            self.batches.push(batch);
+            (at, continues) = (at + bytes, wants_more(&batch));
+        }
+        self.pieces.extend(slice(pieces, 0..at));
+        continues && at > 0
+    }
+
+    /// The bytes from the first to the last batch that has acquired records.
+    pub(crate) fn slice_acquired(&self, acquired: &[AcquiredRecords]) -> Vec<SharedBytes> {
+        let Some((first, last)) = acquired.first().zip(acquired.last()) else { return Vec::new() };
+        let from = self.batches.partition_point(|batch| batch.last < first.first);
+        let to = self.batches.partition_point(|batch| batch.first <= last.last);
+        slice(&self.pieces, self.position_of(from)..self.position_of(to)).collect()
+    }
+}
+
+/// The batch header at position `at` of the first piece. It may continue in the others.
+fn head_at(pieces: &[SharedBytes], at: usize) -> [u8; HEAD_BYTES] {
+    pieces[0][at..].first_chunk().copied().unwrap_or_else(|| {
+        let mut bytes = pieces[0][at..].iter().chain(pieces[1..].iter().flat_map(|one| one.iter()));
+        std::array::from_fn(|_| *bytes.next().expect("the caller has checked the length"))
+    })
+}
+
+fn slice(pieces: &[SharedBytes], range: Range<usize>) -> impl Iterator<Item = SharedBytes> {
+    let mut end = 0;
+    pieces.iter().filter_map(move |piece| {
+        let start = end;
+        end += piece.len();
+        let (from, to) = (range.start.max(start), range.end.min(end));
+        (from < to).then(|| piece.slice(from - start..to - start))
+    })
 }
