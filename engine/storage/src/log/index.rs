@@ -84,11 +84,11 @@ impl SegmentIndex {
         after.checked_sub(1).map(|index| &self.entries[index])
     }
 
-    /// The position from which to scan for the first batch that reaches `timestamp`.
+    /// The entry from which to scan for the first batch that reaches `timestamp`.
     #[must_use]
-    pub fn floor_timestamp(&self, timestamp: i64) -> u32 {
+    pub fn entry_before_timestamp(&self, timestamp: i64) -> Option<&IndexEntry> {
         let after = self.entries.partition_point(|e| e.max_timestamp_before < timestamp);
-        after.checked_sub(1).map_or(0, |index| self.entries[index].position)
+        after.checked_sub(1).map(|index| &self.entries[index])
     }
 
     /// The largest timestamp of the indexed batches, or -1 if there is none.
@@ -201,8 +201,8 @@ mod tests {
         assert_eq!(index.floor(0), 0);
         assert_eq!(index.floor(45), 40_000);
         assert_eq!(index.floor(i64::MAX), 960_000);
-        assert_eq!(index.floor_timestamp(0), 0);
-        assert_eq!(index.floor_timestamp(5), 40_000);
+        assert_eq!(index.entry_before_timestamp(0).unwrap().position, 0);
+        assert_eq!(index.entry_before_timestamp(5).unwrap().position, 40_000);
         let bytes = index.encode(1_000_000);
         let back = SegmentIndex::decode(&bytes, 1_000_000).unwrap();
         assert_eq!(back.entries, index.entries);

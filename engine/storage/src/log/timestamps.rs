@@ -1,16 +1,55 @@
 //! Looks up offsets by timestamp, and the largest timestamp of a log or a segment.
 
 use crate::StorageError;
-use crate::directory::log_dir::DISK_READ_BYTES;
 use crate::log::index::SegmentIndex;
 use crate::log::log::{Log, LogState, TimestampOffset};
 use crate::log::read::Reading;
-use model::limits::DECOMPRESSED_BYTES_MAX;
+use crate::log::segment::LogSegment;
+use model::limits::{DECOMPRESSED_BYTES_MAX, INDEX_INTERVAL_BYTES};
 use model::{Compression, Offset, RecordBatch};
 use runtime::Slice;
 use runtime::budget::Budget;
 use std::cmp::Ordering;
+use std::ops::Range;
 use std::rc::Rc;
+
+/// The position of a lookup in one segment.
+struct Scan {
+    position: u32,
+    /// The position at which the batches that are visible to readers end.
+    end: u32,
+    /// The base offset of the next batch. With `has_gaps`, it is a lower bound.
+    due: Offset,
+    has_gaps: bool,
+    /// The base offset of the next segment.
+    ends_at: Offset,
+}
+
+impl Scan {
+    fn pass(&mut self, bytes: u32, last: Offset) {
+        (self.position, self.due) = (self.position + bytes, last.plus(1));
+    }
+
+    /// Skips the cached batches before `timestamp`, and returns the number of bytes to read next:
+    /// one cached batch, or the rest of an index interval. Returns `None` at the end.
+    fn next_window(&mut self, segment: &LogSegment, timestamp: i64) -> Option<usize> {
+        while self.position < self.end {
+            let Some(header) = segment.header_at(self.position) else {
+                let entries = segment.index.as_ref().map_or(&[][..], SegmentIndex::entries);
+                let next = entries.get(entries.partition_point(|e| e.position <= self.position));
+                let end = next.map_or(self.end, |entry| entry.position.min(self.end));
+                // An interval can end with a large batch, which the lookup may not need.
+                return Some((end - self.position).min(2 * INDEX_INTERVAL_BYTES) as usize);
+            };
+            // The first cached block may have come from the disk, so its batches are verified.
+            if header.max_timestamp >= timestamp || self.position < segment.boundary {
+                return Some(header.bytes.min(self.end - self.position) as usize);
+            }
+            self.pass(header.bytes, header.last_offset);
+        }
+        None
+    }
+}
 
 impl Log {
     /// Finds the first record below offset `below` with a timestamp of at least `timestamp` (ms).
@@ -26,64 +65,74 @@ impl Log {
         unpacked: &Rc<Budget>,
     ) -> Result<Option<TimestampOffset>, StorageError> {
         let _reading = Reading::begin(self).await;
-        let segments = self.state.borrow().segments.len();
-        let log_start = self.log_start();
-        let (mut scratch, mut slice) = (Vec::new(), Slice::begin());
-        for index in 0..segments {
-            // A full disk may have discarded unwritten segments meanwhile.
-            if index >= self.state.borrow().segments.len() {
-                break;
+        let (log_start, mut slice) = (self.log_start(), Slice::begin());
+        let mut index = self.state.borrow().segment_of(log_start);
+        // A full disk may discard unwritten segments meanwhile.
+        while self.state.borrow().segments.get(index).is_some_and(|next| next.base < below) {
+            let offsets = log_start..below;
+            let found = self.find_in_segment(index, timestamp, offsets, unpacked, &mut slice);
+            if let Some(found) = found.await? {
+                return Ok((found.offset < below).then_some(found));
             }
-            self.load_index(index).await?;
-            let (mut position, end) = {
-                let state = self.state.borrow();
-                let Some(loaded) = &state.segments[index].index else { continue };
-                // The index covers only written bytes, so the batches after those are always
-                // scanned.
-                let (written, end) = (state.written_end(index), state.safe_end(index));
-                if loaded.max_timestamp() < timestamp {
-                    (written, end)
-                } else {
-                    (loaded.floor_timestamp(timestamp), end)
+            index += 1;
+        }
+        Ok(None)
+    }
+
+    /// Searches the batches of one segment that overlap `offsets`.
+    async fn find_in_segment(
+        &self,
+        index: usize,
+        timestamp: i64,
+        offsets: Range<Offset>,
+        unpacked: &Rc<Budget>,
+        slice: &mut Slice,
+    ) -> Result<Option<TimestampOffset>, StorageError> {
+        if self.state.borrow().segments[index].max_timestamp.is_some_and(|max| max < timestamp) {
+            return Ok(None);
+        }
+        self.load_index(index).await?;
+        let mut scan = self.state.borrow().start_scan(index, timestamp, offsets.start);
+        let mut bytes_min = 0;
+        while scan.position < scan.end && scan.due < offsets.end {
+            let window = scan.next_window(&self.state.borrow().segments[index], timestamp);
+            let Some(window) = window else { break };
+            let bytes = self.read_window(index, scan.position, window.max(bytes_min)).await?;
+            slice.yield_if_over().await;
+            let mut rest = &bytes[..];
+            while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
+                // Skipped batches are verified too, because a corrupt timestamp could hide the
+                // result. Only deleted ones do not matter.
+                let is_deleted = batch.last_offset() < offsets.start;
+                let is_in_place = self.belongs_at(batch, scan.due, scan.has_gaps)
+                    && batch.last_offset() < scan.ends_at;
+                if !is_in_place || !(is_deleted || batch.crc_matches()) {
+                    return Err(self.report_corruption(index, u64::from(scan.position)));
                 }
-            };
-            let mut window = DISK_READ_BYTES;
-            while position < end {
-                let bytes = self
-                    .read_window(index, position, window.min((end - position) as usize))
-                    .await?;
-                slice.yield_if_over().await;
-                let mut rest = &bytes[..];
-                while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
-                    if batch.base_offset() >= below {
-                        return Ok(None);
+                if batch.max_timestamp() >= timestamp && !is_deleted {
+                    let _memory = match batch.compression() {
+                        Some(Compression::None) => None,
+                        _ => Some(unpacked.take(DECOMPRESSED_BYTES_MAX).await),
+                    };
+                    let scratch = &mut Vec::new();
+                    let found =
+                        find_in_batch(batch, timestamp, offsets.start, scratch, slice).await;
+                    if found.is_some() {
+                        return Ok(found);
                     }
-                    if batch.max_timestamp() >= timestamp && batch.last_offset() >= log_start {
-                        let is_packed = batch.compression() != Some(Compression::None);
-                        let held = match is_packed {
-                            true => Some(unpacked.take(DECOMPRESSED_BYTES_MAX).await),
-                            false => None,
-                        };
-                        let found =
-                            find_in_batch(batch, timestamp, log_start, &mut scratch, &mut slice);
-                        let found = found.await;
-                        if held.is_some() {
-                            scratch = Vec::new();
-                        }
-                        if let Some(found) = found {
-                            return Ok((found.offset < below).then_some(found));
-                        }
-                    }
-                    rest = tail;
                 }
-                let used = bytes.len() - rest.len();
-                if used == 0 {
-                    if window >= (end - position) as usize {
-                        return Err(self.report_corruption(index, u64::from(position)));
-                    }
-                    window *= 2;
+                scan.pass(batch.bytes().len() as u32, batch.last_offset());
+                if scan.due >= offsets.end {
+                    return Ok(None);
                 }
-                position += used as u32;
+                (rest, bytes_min) = (tail, 0);
+            }
+            if rest.len() == bytes.len() {
+                // The batch is larger than the window, or its header is corrupt.
+                let possible = bytes.len().max(bytes_min) + 1..=(scan.end - scan.position) as usize;
+                let total = RecordBatch::total_bytes(rest).filter(|total| possible.contains(total));
+                let corrupt = || self.report_corruption(index, u64::from(scan.position));
+                bytes_min = total.ok_or_else(corrupt)?;
             }
         }
         Ok(None)
@@ -135,6 +184,29 @@ impl Log {
 }
 
 impl LogState {
+    /// Starts a scan at the last index entry that precedes `timestamp` or `log_start`.
+    fn start_scan(&self, index: usize, timestamp: i64, log_start: Offset) -> Scan {
+        let segment = &self.segments[index];
+        let (position, due) = match &segment.index {
+            Some(loaded) if loaded.max_timestamp() >= timestamp => {
+                let by_offset = loaded.entry_before(log_start.0 - segment.base.0);
+                let entries = loaded.entry_before_timestamp(timestamp).into_iter().chain(by_offset);
+                let last = entries.map(|entry| (entry.position, entry.relative_offset)).max();
+                let (position, relative) = last.unwrap_or_default();
+                (position, segment.base.plus(i64::from(relative)))
+            }
+            // The index covers only written bytes, so the batches after those are always scanned.
+            _ => (self.written_end(index), self.written.offset.max(segment.base)),
+        };
+        Scan {
+            position,
+            end: self.safe_end(index),
+            due,
+            has_gaps: segment.compacted.is_some(),
+            ends_at: self.segments.get(index + 1).map_or(Offset(i64::MAX), |next| next.base),
+        }
+    }
+
     /// The position up to which a segment's bytes survive a process crash, and so are visible to
     /// readers.
     fn safe_end(&self, index: usize) -> u32 {

@@ -157,6 +157,28 @@ fn batch_with_a_wrong_base_offset_is_reported_as_corrupt_not_skipped() {
     });
 }
 
+#[test]
+fn timestamp_lookup_reports_a_corrupt_batch_instead_of_a_wrong_offset() {
+    let disk = Disk::default();
+    simulate(&disk, async { filled(&TailCache::new(0), 20).await.0.log_end() });
+    let is_segment = |path: &PathBuf| path.extension().is_some_and(|kind| kind == "log");
+    let segment = disk.files().into_iter().map(|(path, _)| path).find(is_segment).unwrap();
+    simulate(&disk, async {
+        let (home, found) = start(&TailCache::new(0)).await;
+        let log = reopened(&home, &found).await.unwrap();
+        let unpacked = Budget::new(usize::MAX);
+        let look_up = async || log.find_timestamp(10, log.log_end(), &unpacked).await;
+        // These are in the base offset, the length, the magic and both timestamps of the header.
+        for position in [7, 8, 16, 34, 42] {
+            assert_eq!(look_up().await.unwrap().unwrap().offset, Offset(1));
+            disk.flip_bit(&segment, position, 4);
+            let found = look_up().await;
+            assert!(matches!(found, Err(StorageError::Corrupt { .. })), "{position}: {found:?}");
+            disk.flip_bit(&segment, position, 4);
+        }
+    });
+}
+
 /// A deletion of records is acknowledged once the journal has its new log start offset. If that
 /// journal frame is corrupt, recovery must not mistake it for a torn write.
 #[test]
