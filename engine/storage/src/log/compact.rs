@@ -1,10 +1,12 @@
 //! Log compaction (`cleanup.policy=compact`), which keeps only the newest record of each key.
 //!
 //! It makes two passes over the closed segments. The first maps each key of the dirty part to its
-//! newest offset. The second rewrites all segments without the superseded records. Offsets never
-//! change. Both passes run in slices, between which the shard does its other work. The key map
-//! bounds the memory: if the keys do not fit, this run cleans as far as they do, and the next one
-//! continues from there.
+//! newest offset. The second rewrites the segments without the superseded records, and merges small
+//! ones. A segment that needs neither stays as it is. Offsets never change.
+//!
+//! Both passes run in slices, between which the shard does its other work. The key map bounds the
+//! memory: if the keys do not fit, this run cleans as far as they do, and the next one continues
+//! from there.
 //!
 //! A rename commits each new segment (`segment_files.rs`). Recovery removes unfinished output, and
 //! compaction repeats that work.
@@ -82,9 +84,9 @@ pub struct DirtyStats {
 /// The result of a compaction run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionDone {
-    /// The size of the replaced segments.
+    /// The size of the processed segments before the run.
     pub bytes_before: u64,
-    /// The size of the segments that replaced them.
+    /// Their size after the run.
     pub bytes_after: u64,
     /// The log is compacted below this offset.
     pub cleaned_to: Offset,
@@ -187,6 +189,24 @@ impl Output {
         self.written += take as u64;
         assert!(self.written <= self.allocated, "no write grows a file");
         Ok(())
+    }
+}
+
+/// A destination that only checks whether a batch would be written as it is.
+struct DryRun<'a> {
+    original: &'a [u8],
+    /// Whether the batch ends its segment, which then keeps it even if compaction drops it.
+    is_last: bool,
+    is_same: bool,
+}
+
+impl CleanedBatches for DryRun<'_> {
+    fn push(&mut self, batch: RecordBatch<'_>) {
+        self.is_same = batch.bytes() == self.original;
+    }
+
+    fn set_tail(&mut self, tail: Option<(Vec<u8>, Option<Offset>)>) {
+        self.is_same = self.is_last && tail.is_some_and(|(bytes, _)| bytes == self.original);
     }
 }
 
@@ -419,7 +439,10 @@ impl Log {
         let state = self.state.borrow();
         assert!(!state.segments.is_empty(), "a log has a segment");
         let last = state.segments.windows(2).rfind(|pair| pair[0].compacted.is_some());
-        Ok(last.map_or(cleaned_to, |pair| pair[1].base.max(cleaned_to)))
+        // If the checkpoint is lost or behind, a run may also have used the records of the later
+        // segments, and kept those segments as they were.
+        let is_behind = last.is_some_and(|pair| pair[1].base > cleaned_to);
+        Ok(if is_behind { state.segments[state.segments.len() - 1].base } else { cleaned_to })
     }
 
     /// The offset up to which the log is compacted, from the checkpoint.
@@ -514,7 +537,7 @@ impl Log {
         let mut cleaning = Cleaning::new(plan, &map, end);
         let mut output: Option<Output> = None;
         let segment_bytes = u64::from(self.settings().segment_bytes);
-        for source in sources {
+        for (at, source) in sources.iter().enumerate() {
             if self.truncations.get() > 0 {
                 output.into_iter().for_each(|out| drop(fs::remove_file(&out.path)));
                 return Err(Stop::Cancelled);
@@ -523,13 +546,26 @@ impl Log {
                 // The segment was deleted meanwhile.
                 continue;
             }
-            let fits = |out: &Output| {
-                out.end() + u64::from(source.bytes) <= segment_bytes
-                    && source.end.since(out.base) <= i64::from(i32::MAX)
+            let fits = |base: Offset, bytes: u64, next: &Source| {
+                bytes + u64::from(next.bytes) <= segment_bytes
+                    && next.end.since(base) <= i64::from(i32::MAX)
             };
-            if output.as_ref().is_some_and(|out| !fits(out)) {
-                let full = output.take().expect("the output exists");
+            if let Some(full) = output.take_if(|out| !fits(out.base, out.end(), source)) {
                 self.install(full, forget, done).await?;
+            }
+            // A merge alone does not justify rewriting a segment that is more than half full.
+            let bytes = u64::from(source.bytes);
+            let is_small = |source: &Source| u64::from(source.bytes) <= segment_bytes / 2;
+            let next = sources.get(at + 1).filter(|next| fits(source.base, bytes, next));
+            let merges = is_small(source) && (output.is_some() || next.is_some_and(is_small));
+            let discard = |_: &Stop| output.iter().for_each(|out| drop(fs::remove_file(&out.path)));
+            if !merges && self.is_clean(&mut cleaning, *source).await.inspect_err(discard)? {
+                if let Some(before) = output.take() {
+                    self.install(before, forget, done).await?;
+                }
+                done.bytes_before += bytes;
+                done.bytes_after += bytes;
+                continue;
             }
             let out = match &mut output {
                 Some(out) => out,
@@ -550,12 +586,16 @@ impl Log {
         // All keys below `end` were mapped. The next run handles those that did not fit.
         assert!(from <= end, "the mapped range does not end before it starts");
         done.cleaned_to = end.min(last.end);
+        Ok(self.store_cleaned_to(done.cleaned_to).await?)
+    }
+
+    async fn store_cleaned_to(&self, offset: Offset) -> Result<(), StorageError> {
         let mut bytes = CLEANED_MAGIC.to_vec();
-        bytes.extend_from_slice(&done.cleaned_to.0.to_be_bytes());
+        bytes.extend_from_slice(&offset.0.to_be_bytes());
         let crc = crc32c::checksum(&bytes);
         bytes.extend_from_slice(&crc.to_be_bytes());
         self.store_side_file(CLEANED_FILE, &bytes).await?;
-        self.cleaned_to.set(Some(done.cleaned_to));
+        self.cleaned_to.set(Some(offset));
         Ok(())
     }
 
@@ -622,6 +662,32 @@ impl Log {
             end = end.max(source.end);
         }
         Ok((map, end))
+    }
+
+    /// Whether compaction would leave a segment as it is. If so, `cleaning` has passed the segment.
+    /// Otherwise the check stops at the first change, and `cleaning` is as it was.
+    async fn is_clean(&self, cleaning: &mut Cleaning<'_>, source: Source) -> Result<bool, Stop> {
+        let (mut scan, with_data) = (Scan::of(source), cleaning.with_data.clone());
+        // No batch after the mapped keys changes, so those need not be read.
+        while source.base < cleaning.end
+            && let Some(bytes) = self.next_window(&mut scan, cleaning.plan).await?
+        {
+            let mut rest = &bytes[..];
+            while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
+                self.check(batch, &mut scan)?;
+                scan.position += batch.bytes().len() as u32;
+                let is_last = scan.position == source.bytes;
+                let mut dry_run = DryRun { original: batch.bytes(), is_last, is_same: false };
+                cleaning.clean(batch, &mut dry_run).await;
+                if !dry_run.is_same {
+                    cleaning.with_data = with_data;
+                    return Ok(false);
+                }
+                self.yield_if_due(&mut scan, cleaning.plan).await;
+                rest = tail;
+            }
+        }
+        Ok(true)
     }
 
     /// Copies the records of one segment that compaction retains to `out`. This is compaction's

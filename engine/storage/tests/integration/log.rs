@@ -3,8 +3,8 @@
 use model::limits::DISK_BLOCK_BYTES;
 use model::record_batch::{BatchBuilder, stored_prefix};
 use model::{
-    Compression, DirectoryId, LeaderEpoch, LogSettings, Offset, PartitionIndex, RecordBatch,
-    Retention, TopicId, TopicPartition,
+    Compression, DirectoryId, LeaderEpoch, LogSettings, Marker, Offset, PartitionIndex, Producer,
+    ProducerId, RecordBatch, Retention, TopicId, TopicPartition,
 };
 use runtime::budget::Budget;
 use runtime::file::{File, OpenOptions};
@@ -558,6 +558,93 @@ fn compaction_of_cached_segments_regularly_yields_to_other_tasks() {
         assert!(slices.get() > 20 && longest.get() <= 2, "{} of {}", longest.get(), slices.get());
     };
     Runtime::new(Io::Host).unwrap().block_on(body).unwrap();
+}
+
+/// Compacts all closed segments, with a `delete.retention.ms` of 10.
+async fn compact_at(log: &Log, now_ms: i64) {
+    let plan = CompactionPlan {
+        below: log.log_end(),
+        now_ms,
+        min_lag_ms: 0,
+        delete_retention_ms: 10,
+        grace_ms: 0,
+        map_bytes: 1 << 20,
+        last_batches: BTreeMap::new(),
+        aborted: Default::default(),
+        is_cancelled: &|| false,
+        pause: &|| Duration::ZERO,
+    };
+    assert!(!log.compact(&plan, async |_: &[Offset]| Ok(())).await.unwrap().stopped);
+}
+
+#[test]
+fn marker_in_a_rewritten_segment_does_not_expire_while_a_kept_segment_has_its_records() {
+    simulate(&Disk::default(), async {
+        let (home, found) = start(&TailCache::new(0)).await;
+        let log = reopened(&home, &found).await.unwrap();
+        let (producer, mut builder) =
+            (Producer { id: ProducerId(1), epoch: 0 }, BatchBuilder::default());
+        builder.begin(0);
+        builder.set_producer(producer, 0, true);
+        builder.push(0, Some(b"a"), Some(&vec![7; SETTINGS.segment_bytes as usize - 100]), &[]);
+        append(&log, builder.finish(Compression::None)).await;
+        let marker = Marker { producer, commit: true, coordinator_epoch: 0 };
+        log.append(marker.put(&mut builder, 0), log.log_end(), LeaderEpoch(1)).unwrap();
+        for _ in 0..3 {
+            builder.begin(0);
+            builder.push(0, Some(b"b"), Some(&vec![7; 150_000]), &[]);
+            append(&log, builder.finish(Compression::None)).await;
+        }
+        while log.is_dirty(true) {
+            log.flush(true).await.unwrap();
+        }
+        compact_at(&log, 0).await;
+        let bytes = read(&log, Offset(1), log.log_end()).await.unwrap();
+        let (kept, _) = RecordBatch::split_first(&bytes).unwrap();
+        assert!(kept.is_control() && kept.delete_horizon().is_none());
+    });
+}
+
+#[test]
+fn compaction_rewrites_only_the_segments_that_it_changes_or_merges() {
+    let disk = Disk::default();
+    simulate(&disk, async {
+        let (home, found) = start(&TailCache::new(0)).await;
+        let log = reopened(&home, &found).await.unwrap();
+        // Appends records by key and value size, compacts, and lists each segment's base offset
+        // with the number of its rewrites. A size of 0 is a tombstone.
+        let compact = async |records: &[(u8, usize)], now_ms| {
+            for &(key, bytes) in records {
+                let (mut builder, value) = (BatchBuilder::default(), vec![7; bytes]);
+                builder.begin(0);
+                builder.push(0, Some(&[key]), (bytes > 0).then_some(&value[..]), &[]);
+                append(&log, builder.finish(Compression::None)).await;
+                while log.is_dirty(true) {
+                    log.flush(true).await.unwrap();
+                }
+            }
+            compact_at(&log, now_ms).await;
+            let segment = |(path, _): (PathBuf, u64)| {
+                let stem = path.file_name()?.to_str()?.strip_suffix(".log")?;
+                let mut numbers = stem.split('-').map(|number| number.parse::<i64>().unwrap());
+                Some((numbers.next()?, numbers.nth(1).unwrap_or(0)))
+            };
+            disk.files().into_iter().filter_map(segment).collect::<Vec<_>>()
+        };
+        let large = |key| (key, 300_000);
+        let first = [large(0), large(1), large(2), (9, 0), large(3)];
+        let with_horizon = [(0, 0), (1, 0), (2, 1), (4, 0)];
+        assert_eq!(compact(&first, 0).await, with_horizon);
+        assert_eq!(compact(&[], 9).await, with_horizon);
+        let without_tombstone = [(0, 0), (1, 0), (2, 2), (4, 0)];
+        assert_eq!(compact(&[], 10).await, without_tombstone);
+        assert_eq!(compact(&[], 11).await, without_tombstone);
+        let second = [(1, 1), large(4)];
+        assert_eq!(compact(&second, 12).await, [(0, 0), (1, 1), (2, 2), (4, 0), (6, 0)]);
+        assert_eq!(compact(&[], 13).await, [(0, 0), (1, 1), (2, 2), (4, 0), (6, 0)]);
+        let third = [(0, 1), large(5)];
+        assert_eq!(compact(&third, 14).await, [(0, 2), (2, 2), (4, 0), (6, 0), (8, 0)]);
+    });
 }
 
 #[test]
