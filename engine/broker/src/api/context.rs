@@ -287,13 +287,18 @@ impl<'a> Partitions<'a> {
         self.0.call_owner(id, on_owner).await
     }
 
-    /// The disk usage of each replica on all shards. If each shard is advertised as a broker of its
-    /// own, only this shard's replicas count.
-    pub(crate) async fn sizes(self) -> Vec<ReplicaUsage> {
-        let _route = self.0.routes.enter(Traffic::Call, Scope::All).await;
+    /// The disk usage of the replicas among `wanted`, or of all replicas. If each shard is
+    /// advertised as a broker of its own, only this shard's replicas count.
+    pub(crate) async fn sizes(self, wanted: Option<Vec<TopicPartition>>) -> Vec<ReplicaUsage> {
+        let scope = wanted.clone().map_or(Scope::All, Scope::Partitions);
+        let _route = self.0.routes.enter(Traffic::Call, scope).await;
         let mut sizes = Vec::new();
         for to in self.0.node.represented_shards(self.0.id()) {
-            sizes.extend(self.0.call(to, |owner| async move { owner.sizes() }).await);
+            let is_owned = |id: &TopicPartition| self.0.owner_of(*id) == to;
+            let owned = wanted.as_ref().map(|ids| ids.iter().copied().filter(is_owned).collect());
+            if !owned.as_ref().is_some_and(Vec::is_empty) {
+                sizes.extend(self.0.call(to, |owner| async move { owner.sizes(owned) }).await);
+            }
         }
         sizes
     }

@@ -303,10 +303,13 @@ impl Shard {
         self.hosted.borrow_mut()
     }
 
-    /// The disk usage of each replica of this shard.
-    pub(crate) fn sizes(&self) -> Vec<ReplicaUsage> {
-        let stored = |log: Rc<Log>| self.moves.stored(self.logs.dir_index_of(&log), &log);
-        self.all_logs().into_iter().flat_map(stored).collect()
+    /// The disk usage of this shard's replicas among `wanted`, or of all of them.
+    pub(crate) fn sizes(&self, wanted: Option<Vec<TopicPartition>>) -> Vec<ReplicaUsage> {
+        let ids = wanted.unwrap_or_else(|| self.hosted_ids());
+        let replicas = ids.into_iter().filter_map(|id| self.replica(id));
+        replicas
+            .flat_map(|one| self.moves.stored(self.logs.dir_index_of(&one.log), &one.log))
+            .collect()
     }
 
     /// The coordinator state of a partition, if it is of type `T`.

@@ -22,19 +22,16 @@ pub(crate) async fn handle(
     size: &mut ResponseSize,
 ) -> Result<DescribeLogDirsResponse, WireError> {
     let body = read::<DescribeLogDirsRequest>(request)?;
-    let sizes = held.sizes().await;
     let image = held.image();
-    let requested: Option<BTreeMap<String, BTreeSet<i32>>> = body.topics.map(|topics| {
-        let mut wanted: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
-        for topic in topics {
-            wanted.entry(topic.topic).or_default().extend(topic.partitions);
+    let wanted = body.topics.map(|topics| {
+        let mut ids = BTreeSet::new();
+        for requested in topics {
+            let Some(topic) = image.topic(&requested.topic) else { continue };
+            ids.extend(requested.partitions.iter().filter_map(|index| topic.partition(*index)));
         }
-        wanted
+        Vec::from_iter(ids)
     });
-    let wanted = |topic: &str, index: i32| match &requested {
-        None => true,
-        Some(topics) => topics.get(topic).is_some_and(|partitions| partitions.contains(&index)),
-    };
+    let sizes = held.sizes(wanted).await;
     let mut results = Vec::new();
     for (number, dir) in held.node().dirs.iter().enumerate() {
         let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
@@ -42,16 +39,14 @@ pub(crate) async fn handle(
             sizes.iter().filter(|one| one.dir == number)
         {
             let Some(topic) = image.by_id.get(&id.topic_id) else { continue };
-            if wanted(&topic.name, id.partition.0) {
-                let partition = DescribeLogDirsPartition {
-                    partition_index: id.partition.0,
-                    partition_size: *bytes as i64,
-                    offset_lag: lacks.unwrap_or(0),
-                    is_future_key: lacks.is_some(),
-                };
-                size.add(30).await?;
-                topics.entry(&topic.name).or_default().push(partition);
-            }
+            let partition = DescribeLogDirsPartition {
+                partition_index: id.partition.0,
+                partition_size: *bytes as i64,
+                offset_lag: lacks.unwrap_or(0),
+                is_future_key: lacks.is_some(),
+            };
+            size.add(30).await?;
+            topics.entry(&topic.name).or_default().push(partition);
         }
         let is_offline = dir.health.is_offline();
         let error = if is_offline { ErrorCode::KafkaStorageError } else { ErrorCode::None };
