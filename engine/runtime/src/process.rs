@@ -210,12 +210,15 @@ pub fn stolen_ticks() -> (u64, u64) {
 /// The number of open descriptors of this process and its limit, or `None` if they are unavailable.
 #[must_use]
 pub fn open_files() -> Option<(u64, u64)> {
-    let open = std::fs::read_dir("/proc/self/fd").ok()?.count() as u64;
+    // Since Linux 6.2, the size of the directory is the count. A listing itself uses a descriptor.
+    let open = match std::fs::metadata("/proc/self/fd").ok()?.len() {
+        0 => std::fs::read_dir("/proc/self/fd").ok()?.skip(1).count() as u64,
+        count => count,
+    };
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: `limit` is a valid `rlimit`, which the call only writes.
     let result = unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) };
-    // The directory listing itself used one descriptor.
-    (result == 0).then_some((open.saturating_sub(1), limit.rlim_cur))
+    (result == 0).then_some((open, limit.rlim_cur))
 }
 
 /// Whether this process runs in a container, that is, outside the initial PID namespace.

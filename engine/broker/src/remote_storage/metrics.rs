@@ -6,7 +6,6 @@ use crate::partitions::remote_log::Stall;
 use crate::shard::node::Node;
 use runtime::clock;
 use std::fmt::Write as _;
-use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
 const STALLS: [(Stall, &str); 4] = [
@@ -26,19 +25,17 @@ pub(crate) struct TierFigures {
 }
 
 impl TierFigures {
-    pub(crate) fn of(partitions: &[Rc<HostedPartition>]) -> Self {
-        let (mut figures, now) = (Self::default(), clock::now());
-        for hosted in partitions.iter().filter(|hosted| hosted.tier.has_store) {
+    pub(crate) fn add(&mut self, hosted: &HostedPartition) {
+        if hosted.tier.has_store {
             let status = hosted.tier.status.get();
-            status.stall.inspect(|stall| figures.stalled[*stall as usize] += 1);
+            status.stall.inspect(|stall| self.stalled[*stall as usize] += 1);
             if hosted.role() == Role::Leader {
-                figures.lag_bytes += status.lag_bytes;
-                figures.stored_bytes += status.stored_bytes;
-                let lag_ns = status.due_since.map_or(0, |since| now.since(since));
-                figures.lag_ns_max = figures.lag_ns_max.max(lag_ns);
+                self.lag_bytes += status.lag_bytes;
+                self.stored_bytes += status.stored_bytes;
+                let lag_ns = status.due_since.map_or(0, |since| clock::now().since(since));
+                self.lag_ns_max = self.lag_ns_max.max(lag_ns);
             }
         }
-        figures
     }
 }
 

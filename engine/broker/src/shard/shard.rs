@@ -330,6 +330,11 @@ impl Shard {
         self.hosted.borrow().values().cloned().collect()
     }
 
+    /// Calls `visit` with each open replica of this shard, without listing them.
+    pub(crate) fn visit_hosted(&self, mut visit: impl FnMut(&HostedPartition)) {
+        self.hosted.borrow().values().for_each(|hosted| visit(hosted));
+    }
+
     /// The ids of all partitions of this shard. Unlike references to the partitions, they can be
     /// held across a yield without preventing a move to another shard.
     pub(crate) fn hosted_ids(&self) -> Vec<TopicPartition> {

@@ -19,7 +19,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// The figures that only a shard's own thread can read.
 struct ShardFigures {
@@ -38,30 +38,42 @@ pub(super) struct BrokerPage {
     link: Rc<ShardLink>,
     shards: RefCell<Vec<Option<ShardFigures>>>,
     traffic: RefCell<TrafficTotals>,
+    /// The text of the partition counts, and the metadata image that they were counted in.
+    partition_counts: RefCell<(String, Weak<MetadataImage>)>,
 }
 
 fn figures_of(shard: &Shard) -> ShardFigures {
-    let (hosted, logs) = (shard.all_hosted(), shard.coordinators::<TransactionLog>());
+    let logs = shard.coordinators::<TransactionLog>();
     let loaded = logs.iter().filter(|log| log.is_loaded());
-    let offline = hosted.iter().filter(|one| one.log.is_offline()).count();
-    ShardFigures {
+    let mut figures = ShardFigures {
         image: shard.image(),
-        tier: TierFigures::of(&hosted),
+        tier: TierFigures::default(),
         active_shards: shard.routes.active_shards(),
         traffic: shard.traffic.drain(),
-        unavailable: shard.logs.refusals().len() + offline,
-        replica_bytes: hosted.iter().map(|one| one.log.size_bytes()).sum(),
-        follower_lag: hosted.iter().map(|one| one.follower_lag()).max().unwrap_or(0),
+        unavailable: shard.logs.refusals().len(),
+        replica_bytes: 0,
+        follower_lag: 0,
         oldest_transaction_ms: loaded
             .filter_map(|log| log.peek(TransactionCoordinator::oldest_start_ms))
             .min(),
-    }
+    };
+    // Running totals would cost every append, so a scrape visits each replica once.
+    let is_in_cluster = shard.node.is_in_cluster();
+    shard.visit_hosted(|hosted| {
+        figures.unavailable += usize::from(hosted.log.is_offline());
+        figures.tier.add(hosted);
+        if is_in_cluster {
+            figures.replica_bytes += hosted.log.size_bytes();
+        }
+        figures.follower_lag = figures.follower_lag.max(hosted.follower_lag());
+    });
+    figures
 }
 
 impl BrokerPage {
     pub(super) fn new(link: Rc<ShardLink>) -> Self {
         let shards = RefCell::new((0..link.shards()).map(|_| None).collect());
-        Self { link, shards, traffic: RefCell::default() }
+        Self { link, shards, traffic: RefCell::default(), partition_counts: RefCell::default() }
     }
 
     pub(super) async fn refresh(self: Rc<Self>) {
@@ -108,7 +120,13 @@ impl BrokerPage {
         let Some(first) = all().next() else { return };
         node.scaling.put(shards.len(), first.active_shards, out);
         remote_metrics::put(node, &all().map(|one| &one.tier).collect::<Vec<_>>(), out);
-        put_partitions(&first.image, node.id(), out);
+        let (counts, counted_in) = &mut *self.partition_counts.borrow_mut();
+        if counted_in.as_ptr() != Arc::as_ptr(&first.image) {
+            counts.clear();
+            put_partitions(&first.image, node.id(), counts);
+            *counted_in = Arc::downgrade(&first.image);
+        }
+        out.push_str(counts);
         let unavailable: usize = all().map(|one| one.unavailable).sum();
         put_metric(out, "weir_partitions_refused", unavailable);
         if node.is_in_cluster() {
