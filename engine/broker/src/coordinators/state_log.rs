@@ -427,6 +427,13 @@ impl<M: Machine> StateLog<M> {
         Ok((value, written))
     }
 
+    /// Changes the state, and leaves the resulting records for the next `step` to append ahead of
+    /// its own. No response of a step can therefore depend on the change before it is committed.
+    /// The change must be one that a load repeats if its records are lost.
+    pub(crate) fn defer(&self, change: impl FnOnce(&mut M, Now)) {
+        change(&mut self.machine.borrow_mut(), now());
+    }
+
     /// Appends the records, and returns the new log end offset.
     fn append(self: &Rc<Self>, shard: &Rc<Shard>, records: &Records) -> Result<Offset, ErrorCode> {
         let mut end = self.hosted.leader.borrow().log_end();

@@ -16,7 +16,7 @@ use partition::VerificationGuard;
 use runtime::notify::Notify;
 use runtime::turns::Turns;
 use runtime::{clock, timer};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -41,6 +41,8 @@ const MARKER_COMMIT_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The time for which EndTxn waits for the markers, so that the client's next request finds them.
 /// The outcome is already durable, whether or not they arrive in time.
 const END_TXN_WAIT: Duration = Duration::from_secs(2);
+/// The time for which a completion record waits to share the fsync of the next record.
+const COMPLETION_LINGER: Duration = Duration::from_millis(50);
 /// The interval at which idle transactional IDs and producer IDs are expired.
 const EXPIRATION_INTERVAL: Duration = Duration::from_secs(600);
 /// The number of transaction coordinator epochs that each start of a standalone broker reserves.
@@ -64,6 +66,8 @@ pub(crate) fn last_coordinator_epoch(start: LeaderEpoch) -> i32 {
 #[derive(Default)]
 pub(crate) struct MarkerWrites {
     completed: Notify,
+    /// The number of completed transactions.
+    completions: Cell<u64>,
     /// Serializes marker writes by transactional ID, because a write from before a reload may still
     /// be in progress.
     turns: Rc<Turns<String>>,
@@ -171,12 +175,31 @@ async fn complete_transaction(
         ));
         timer::sleep(RETRY).await;
     }
-    // The task does not wait for the completion record. No later record can be durable without it.
-    // If it is lost, the state is reloaded and the markers are sent again.
+    // No later record can be durable without the completion record. If it is lost, the state is
+    // reloaded and the markers are sent again.
     if log.is_loaded() {
-        let _ = log.step(&shard, |_, coordinator, now| coordinator.complete(now, &ending));
+        log.defer(|coordinator, now| coordinator.complete(now, &ending));
+        append_completion_later(&log, shard);
     }
     log.transient.completed.notify();
+}
+
+/// Appends the deferred completion records after `COMPLETION_LINGER`, if no other step has. A later
+/// completion takes over this duty.
+fn append_completion_later(log: &Rc<TransactionLog>, shard: Rc<Shard>) {
+    let number = log.transient.completions.get() + 1;
+    log.transient.completions.set(number);
+    // A strong reference would delay a move of the partition to another shard.
+    let log = Rc::downgrade(log);
+    runtime::spawn(async move {
+        timer::sleep(COMPLETION_LINGER).await;
+        if let Some(log) = log.upgrade()
+            && log.transient.completions.get() == number
+            && log.is_loaded()
+        {
+            let _ = log.step(&shard, |_, _, _| ());
+        }
+    });
 }
 
 /// Writes the marker to local and remote partitions, and returns those that need a retry.

@@ -117,6 +117,10 @@ fn transactions_survive_conversion_from_standalone_to_cluster() {
     });
     assert_eq!((client.visible(0), client.end_offset(0, true)), (6, 12));
     assert!(client.init(None).unwrap().id > plain.id, "producer IDs are not reused");
+    // A retry returns once the completion record is durable, so the next start resends no marker.
+    eventually("the transaction is complete", || {
+        client.end(5, "x", producer, true).error_code == 0
+    });
     // On the second start as a cluster, no transaction state of the standalone broker is imported.
     broker.kill_and_restart();
     let mut client = broker.client();
@@ -177,7 +181,8 @@ fn open_transaction_and_its_pending_offsets_survive_sigkill() {
     assert_eq!(committed(&mut client), (ErrorCode::None, 42));
     broker.kill_and_restart();
     let mut client = broker.client();
-    assert_eq!((client.visible(0), client.end_offset(0, true)), (3, 4));
+    // If the completion record was not durable yet, the coordinator writes the marker again.
+    assert!(matches!((client.visible(0), client.end_offset(0, true)), (3, 4 | 5)));
     assert_eq!(committed(&mut client), (ErrorCode::None, 42));
 }
 
