@@ -1,14 +1,22 @@
 //! Checks that, after warm-up, Produce and Fetch requests cause no heap allocations, whether they
 //! stay on one shard or cross to another.
-#![allow(clippy::disallowed_methods)]
+//!
+//! The tests of this binary run the broker in their own process, to read its counters.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod common;
+mod costs;
 
+use broker::server::{HostResources, serve};
 use common::{Client, batch};
 use runtime::fs::TemporaryDir;
 use std::io::{Read, Write};
 use std::net::SocketAddr;
-use std::sync::mpsc::channel;
+use std::path::Path;
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Duration;
 use wire::ApiKey;
 use wire::fetch::{FetchLimits, FetchPosition, put_request};
 
@@ -16,6 +24,53 @@ use wire::fetch::{FetchLimits, FetchPosition, put_request};
 static ALLOCATOR: runtime::allocations::Counting = runtime::allocations::Counting;
 
 const REQUESTS: u64 = 3_000;
+
+/// The counters cover the whole process, so only one test runs at a time.
+fn exclusive() -> MutexGuard<'static, ()> {
+    static RUNNING: Mutex<()> = Mutex::new(());
+    RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A broker on threads of this process. It shuts down cleanly when it is dropped.
+struct InProcessBroker {
+    address: String,
+    metrics_address: Option<String>,
+    stop: Sender<()>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl InProcessBroker {
+    fn start(dir: &Path, settings: &[(&str, &str)]) -> Self {
+        let own = [("log.dirs", dir.to_str().unwrap()), ("listeners", "127.0.0.1:0")];
+        let pairs = own.iter().chain(settings);
+        let pairs = pairs.map(|&(name, value)| (name.to_owned(), value.to_owned()));
+        let mut config = config::Config::from_pairs(pairs).unwrap();
+        let ((started, addresses), (stop, stops)) = (channel(), channel());
+        let thread = std::thread::spawn(move || {
+            let (resources, runtime) = HostResources::of_this_machine(&mut config).unwrap();
+            let ready = |listeners: &[SocketAddr], metrics: Option<SocketAddr>| {
+                started.send((listeners[0].to_string(), metrics.map(|at| at.to_string()))).unwrap();
+            };
+            let stopped = async {
+                while stops.try_recv().is_err() {
+                    runtime::timer::sleep(Duration::from_millis(20)).await;
+                }
+            };
+            let served = serve(config, resources, Box::pin(stopped), Box::new(ready));
+            runtime.block_on(served).unwrap().unwrap();
+        });
+        let (address, metrics_address) = addresses.recv().unwrap();
+        Self { address, metrics_address, stop, thread: Some(thread) }
+    }
+}
+
+impl Drop for InProcessBroker {
+    fn drop(&mut self) {
+        let _ = self.stop.send(());
+        let has_stopped = self.thread.take().is_some_and(|thread| thread.join().is_ok());
+        assert!(has_stopped || std::thread::panicking(), "the broker shuts down cleanly");
+    }
+}
 
 /// Sends a prepared frame and reads the response into a preallocated buffer, so that the client
 /// allocates nothing.
@@ -33,25 +88,17 @@ fn read_response_into(client: &mut Client, memory: &mut [u8]) {
 #[test]
 #[ignore = "slow: cargo xtask check"]
 fn produce_and_fetch_allocate_nothing_per_request_once_warm() {
+    let _exclusive = exclusive();
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-allocations").unwrap();
-    let (sender, receiver) = channel();
     let pairs = [
-        ("log.dirs", dir.path().to_str().unwrap()),
-        ("listeners", "127.0.0.1:0"),
         ("weir.shards", "2"),
         ("weir.shards.active.min", "2"),
         // The tail cache grows on demand, so it is small enough for the warm-up to fill it.
         ("weir.tail.cache.bytes", "4194304"),
     ];
-    let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let config = config::Config::from_pairs(pairs).unwrap();
-    let serving = runtime::thread::spawn("broker", None, move || {
-        let ready = |addresses: &[SocketAddr], _| sender.send(addresses[0]).unwrap();
-        broker::server::run(config, Box::new(ready)).unwrap();
-    });
-    let address = receiver.recv().unwrap().to_string();
-    let mut client = Client::connect(&address);
-    let mut waiting = Client::connect(&address);
+    let broker = InProcessBroker::start(dir.path(), &pairs);
+    let mut client = Client::connect(&broker.address);
+    let mut waiting = Client::connect(&broker.address);
     client.create("t", 4);
     let records = batch(3, 300);
     let batches: Vec<_> = (0..4).map(|partition| (partition, &records[..])).collect();
@@ -99,6 +146,4 @@ fn produce_and_fetch_allocate_nothing_per_request_once_warm() {
     let [cold, warm] = total;
     println!("allocations of the broker for {} requests: cold {cold}, warm {warm}", 2 * REQUESTS);
     assert!(warm < REQUESTS / 50, "warm: {warm} allocations for {} requests", 2 * REQUESTS);
-    // The broker thread is not joined; it runs until the test process exits.
-    drop(serving);
 }

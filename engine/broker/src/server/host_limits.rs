@@ -53,7 +53,7 @@ impl HostResources {
     ///
     /// # Errors
     /// One line with the cause and the remedy. Nothing has been logged or changed on disk.
-    pub(crate) fn of_this_machine(config: &mut Config) -> Result<(Self, Runtime), String> {
+    pub fn of_this_machine(config: &mut Config) -> Result<(Self, Runtime), String> {
         let open_files = process::raise_open_files();
         let is_broker = config.is_broker();
         if !is_broker {
