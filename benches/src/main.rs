@@ -5,7 +5,9 @@
 
 mod change_counts;
 mod counts;
+mod disk_reads;
 mod fake_store;
+mod instructions;
 mod limits;
 mod read_paths;
 mod shard_counts;
@@ -19,6 +21,8 @@ enum Subcommand {
     Counts,
     /// Serve an in-memory S3 store, and run the commands on standard input
     FakeStore(fake_store::Args),
+    /// Count the instructions of a broker process for produce and fetch requests
+    Instructions(instructions::Args),
     /// Fill a running broker up to its limits
     Limits(limits::Args),
     /// Measure the CPU time of each way to send a segment
@@ -31,6 +35,7 @@ fn main() -> std::io::Result<()> {
     match Subcommand::parse() {
         Subcommand::Counts => counts::run(),
         Subcommand::FakeStore(args) => fake_store::run(&args)?,
+        Subcommand::Instructions(args) => instructions::run(&args),
         Subcommand::Limits(args) => limits::run(&args),
         Subcommand::ReadPaths(args) => read_paths::run(args)?,
         Subcommand::SyncFloor(args) => sync_floor::run(args)?,
