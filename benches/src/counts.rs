@@ -1,7 +1,7 @@
 //! Counts the broker's kernel operations and allocations per 1,000 records for scripted loads.
-//! `cargo xtask bench --check` compares the counts with the committed values.
+//! `cargo xtask bench --counts` compares the counts with the committed values.
 
-use crate::{change_counts, shard_counts};
+use crate::{change_counts, disk_reads, shard_counts};
 use benches::{Client, FETCH_LIMITS, batch, create_topic, frame};
 use model::{TopicId, TopicRef};
 use runtime::fs::TemporaryDir;
@@ -28,7 +28,7 @@ const PARTITIONS: i32 = 4;
 struct InProcessBroker {
     client: Client,
     metrics: SocketAddr,
-    _dir: TemporaryDir,
+    dir: TemporaryDir,
 }
 
 impl InProcessBroker {
@@ -60,7 +60,7 @@ impl InProcessBroker {
         let mut client =
             Client::new(TcpStream::connect(address).expect("the broker listens"), 4 << 20);
         create_topic(&mut client, "t", PARTITIONS);
-        Self { client, metrics, _dir: dir }
+        Self { client, metrics, dir }
     }
 
     fn hops(&self) -> u64 {
@@ -77,19 +77,18 @@ impl InProcessBroker {
 
 pub(crate) fn run() {
     let mut one = InProcessBroker::start("1", "1");
-    of_one_shard(&mut one.client);
+    of_one_shard(&mut one);
     of_a_second_reader(&mut one.client);
     of_two_shards(&mut InProcessBroker::start("2", "2"));
     shard_counts::check(|shards| {
-        let InProcessBroker { client, _dir: dir, .. } =
-            InProcessBroker::start(&shards.to_string(), "1");
+        let InProcessBroker { client, dir, .. } = InProcessBroker::start(&shards.to_string(), "1");
         (client, dir)
     });
     change_counts::check();
     println!("I/O back end: {}", runtime::io_backend::selected().name());
 }
 
-fn of_one_shard(client: &mut Client) {
+fn of_one_shard(InProcessBroker { client, dir, .. }: &mut InProcessBroker) {
     let records = batch(25, 100);
     let thousands = (REQUESTS * 25 * PARTITIONS as u64) as f64 / 1000.0;
     let request_with = |acks| {
@@ -117,8 +116,12 @@ fn of_one_shard(client: &mut Client) {
         let mut bytes = 0;
         let mut all = || bytes = fetches.iter().map(|f| client.exchange(f).len() as u64).sum();
         all();
+        disk_reads::evict(dir.path());
+        let before = disk_reads::bytes(std::process::id());
         print_counts(&format!("fetch 25 x 100 B, 4 partitions, {name}"), thousands, all);
         assert!(bytes > REQUESTS * PARTITIONS as u64 * records.len() as u64, "{bytes}");
+        let read = disk_reads::bytes(std::process::id()) - before;
+        assert_eq!(read > bytes / 2, name == "from disk", "{name}: {read} bytes came from a disk");
     }
 }
 
@@ -143,12 +146,6 @@ fn of_a_second_reader(client: &mut Client) {
     };
     let thousands = all() as f64 / 1000.0;
     print_counts("fetch 1 MiB, second reader", thousands, || _ = all());
-}
-
-/// The bytes that this process has read from block devices.
-fn disk_read_bytes() -> u64 {
-    let io = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
-    io.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok()).unwrap_or(0)
 }
 
 /// Produces small batches and fetches each immediately. Whichever shard has the connection, the
@@ -198,7 +195,7 @@ fn fetch_frame(offsets: [i64; PARTITIONS as usize]) -> Vec<u8> {
 
 /// Runs `work` and prints its counts per 1,000 records.
 fn print_counts(name: &str, thousands: f64, work: impl FnOnce()) {
-    let from_disk = disk_read_bytes();
+    let from_disk = disk_reads::bytes(std::process::id());
     let (before, allocations) = (runtime::process_io_counters(), runtime::allocations::count());
     work();
     // Wait for background work that follows the last acknowledgement.
@@ -212,7 +209,7 @@ fn print_counts(name: &str, thousands: f64, work: impl FnOnce()) {
         ("syncs", after.syncs - before.syncs),
         ("KB written", (after.written_bytes - before.written_bytes) / 1024),
         ("KB copied from files", (after.read_bytes - before.read_bytes) / 1024),
-        ("KB read from disk", (disk_read_bytes() - from_disk) / 1024),
+        ("KB read from disk", (disk_reads::bytes(std::process::id()) - from_disk) / 1024),
     ] {
         println!("{name}: {what}\t{:.3}", count as f64 / thousands);
     }
