@@ -12,7 +12,7 @@ mod support;
 mod tools;
 mod verbs;
 
-use crate::bench::regressions::{step_times, work_counts};
+use crate::bench::regressions::{instructions, proof, step_times, work_counts};
 use crate::bench::results::publish;
 use crate::bench::{profile, scenarios};
 use crate::check::{mutants, simulations, soak, tidy};
@@ -87,10 +87,10 @@ fn run(verb: Verb) -> Done {
             simulations::long_process_test("survives_a_power_cut", "WEIR_IMAGES", images, seed)
         }
         Verb::Mutants { only, runs, update, budget } => mutants::run(&only, runs, update, budget),
-        Verb::Bench { counts: true, .. } => work_counts::check_counts(),
-        Verb::Bench { check: true, .. } => work_counts::check(),
+        Verb::Bench { counts: true, .. } => work_counts::check(),
+        Verb::Bench { instructions: true, .. } => instructions::check(),
         Verb::Bench { update: true, .. } => work_counts::update(),
-        Verb::Bench { prove: true, .. } => work_counts::prove(),
+        Verb::Bench { prove: Some(only), rounds, .. } => proof::run(&only, rounds),
         Verb::Bench { compare: Some(commit), rounds, .. } => {
             step_times::compare_with(&commit, rounds)
         }

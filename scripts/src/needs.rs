@@ -1,14 +1,16 @@
 //! Lists the tools that each xtask subcommand installs before it enters a network namespace that
 //! has only loopback.
 
-use crate::bench::{profile, regressions};
+use crate::bench::profile;
+use crate::bench::regressions::instructions::install_valgrind;
 use crate::check::{self, javascript_lint, python_lint};
-use crate::compat::operations::RELEASES;
+use crate::compat::operations::{LAST_RELEASE, RELEASES};
 use crate::compat::{
     alerts, connect, franz_go, java_suites, mixed_cluster, suite_sources, suites, tiered,
 };
 use crate::release::{image, install_test};
 use crate::support::kafka;
+use crate::support::steps::Done;
 use crate::tools::install::{self, Tool, tool};
 use crate::tools::{crates, debian, engines, node, python};
 use crate::verbs::{Verb, Xtask};
@@ -65,28 +67,29 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
         Verb::Chaos { .. } => {
             vec![clients(), tool(|| franz_go::build_witness(&suites::franz_go()?))]
         }
-        Verb::Bench { counts: true, .. } => Vec::new(),
+        Verb::Bench { counts: true, .. } | Verb::Bench { update: true, .. } => Vec::new(),
+        Verb::Bench { instructions: true, .. } => {
+            vec![tool(install_valgrind), tool(|| crates::of_commit(LAST_RELEASE))]
+        }
         Verb::Bench { compare: Some(commit), .. } => {
             let commit = commit.clone();
             vec![tool(move || crates::of_commit(&commit))]
         }
         Verb::Bench { scenario: None, .. } => {
-            vec![tool(regressions::work_counts::install_valgrind)]
+            vec![tool(install_valgrind)]
         }
-        Verb::Bench { scenario: Some(scenario), .. } => match scenario.as_str() {
-            "kafka" | "replicas" => vec![newest_kafka()],
-            _ => Vec::new(),
-        },
-        Verb::Profile { .. } => {
-            vec![
-                tool(profile::inferno),
-                tool(|| debian::ensure(&[("perf --version", "linux-perf")])),
-            ]
+        Verb::Bench { scenario: Some(name), .. } => {
+            kafka_if(name == "kafka" || name == "replicas").into_iter().collect()
         }
+        Verb::Profile { .. } => vec![tool(profile::inferno), tool(install_perf)],
         Verb::Results(options) => kafka_if(options.needs_kafka()).into_iter().collect(),
     };
     tools.push(tool(crates::of_checkout));
     Some(tools)
+}
+
+fn install_perf() -> Done {
+    debian::ensure(&[("perf --version", "linux-perf")])
 }
 
 fn newest_kafka() -> Tool {

@@ -1,5 +1,6 @@
 //! The command line of `cargo xtask`.
 
+use crate::bench::regressions::proof;
 use crate::bench::results::publish;
 use crate::bench::{profile, scenarios};
 use crate::check::{self, mutants};
@@ -234,23 +235,23 @@ pub(crate) enum Verb {
     Bench {
         /// The scenario to measure
         #[arg(value_parser = scenarios::NAMES)]
-        #[arg(required_unless_present_any = ["check", "counts", "update", "compare", "prove"])]
+        #[arg(required_unless_present_any = ["instructions", "counts", "update", "compare", "prove"])]
         scenario: Option<String>,
-        /// Compare instruction, allocation, I/O and fsync counts with the committed baseline
+        /// Compare the instructions of produce and fetch requests with the last release (needs valgrind)
         #[arg(long)]
-        check: bool,
-        /// Compare only the broker's counts, from a debug build, as the gate does
+        instructions: bool,
+        /// Compare allocation, I/O and fsync counts with the committed baseline
         #[arg(long)]
         counts: bool,
         /// Write the current counts as the new baseline
         #[arg(long)]
         update: bool,
-        /// Compare the times of the hot paths with another commit; the result is advisory
+        /// Compare the times of the hot paths with another commit, and fail if one is clearly slower
         #[arg(long, value_name = "COMMIT")]
         compare: Option<String>,
-        /// Verify that unchanged code passes ten times, and that each entry of benches/slow_downs.toml fails
-        #[arg(long)]
-        prove: bool,
+        /// Verify that these checks pass unchanged code and detect benches/slow_downs.toml [default: all]
+        #[arg(long, value_name = "CHECK", num_args = 0.., value_parser = proof::CHECKS)]
+        prove: Option<Vec<String>>,
         /// Rounds, interleaved; medians are shown
         #[arg(long, default_value_t = 5)]
         rounds: usize,

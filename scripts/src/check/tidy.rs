@@ -135,7 +135,17 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("loadgen", &["model", "runtime", "wire", "client", "http", "weir", "properties"]),
     (
         "benches",
-        &["model", "runtime", "wire", "storage", "partition", "broker", "config", "object_store"],
+        &[
+            "model",
+            "runtime",
+            "wire",
+            "storage",
+            "partition",
+            "broker",
+            "config",
+            "object_store",
+            "testkit",
+        ],
     ),
     ("scripts", &["testkit"]),
 ];
@@ -177,7 +187,7 @@ pub(crate) fn run() -> Done {
     complaints.extend(failed_seeds::complaints()?);
     complaints.extend(mutants::stale()?);
     complaints.extend(documents::stale_results());
-    complaints.extend(regressions::work_counts::stale()?);
+    complaints.extend(regressions::proof::stale()?);
     for complaint in &complaints {
         println!("    {complaint}");
     }

@@ -8,6 +8,8 @@ use std::path::Path;
 
 /// The commit of every release, oldest first.
 pub(crate) const RELEASES: [&str; 4] = ["7b6f476", "919a7f9", "e4b4a877", "d3aeaa57"];
+/// The commit of the newest release, with which the regression checks compare the checkout.
+pub(crate) const LAST_RELEASE: &str = RELEASES[RELEASES.len() - 1];
 const PROGRAMS: [&str; 2] = ["weir", "loadgen"];
 
 /// Tests the operating procedures of `docs/operations` on real processes. Only the scenarios whose

@@ -1,118 +1,98 @@
 //! Compares the times of the hot steps in two builds, with criterion.
 
-use crate::bench::measure::median;
-use crate::support::steps::{self, Done, capture, top};
+use super::source_tree::SourceTree;
+use crate::support::steps::{Done, capture};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use testkit::Command;
 
-/// Times the hot steps of this checkout against those of another commit with criterion, in
-/// interleaved rounds. The base also runs against itself to show the noise. The result is only
-/// advisory, because timings on shared machines are unreliable.
+/// A step is clearly slower from this multiple of the other build's time. The placement of the same
+/// code in memory can change its time by several percent.
+const RATIO_LIMIT: f64 = 1.15;
+/// The number of pairs of runs in each round. Short runs see the same state of the machine.
+const PAIRS_PER_ROUND: usize = 4;
+
+/// Fails if a hot step of the checkout is clearly slower than in `commit`.
 pub(crate) fn compare_with(commit: &str, rounds: usize) -> Done {
-    let head = bench_program(&top(), &top().join("target"))?;
-    let tree = top().join("target/bench-base");
-    let shown = tree.display().to_string();
-    if tree.exists() {
-        steps::run("git", &["worktree", "remove", "--force", &shown])?;
+    let base = SourceTree::of_commit(commit)?.hot_steps()?;
+    let found = regressions(&base, &program_of_checkout()?, rounds)?;
+    if found.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("slower than {commit}: {}", found.join("; ")))
     }
-    steps::run("git", &["worktree", "add", "--detach", "--force", &shown, commit])?;
-    let base = bench_program(&tree, &top().join("target/bench-base-target"));
-    steps::run("git", &["worktree", "remove", "--force", &shown])?;
-    let base = base.map_err(|why| format!("{commit}: {why}; is it older than the bench?"))?;
-    let mut ratios: BTreeMap<String, [Vec<f64>; 2]> = BTreeMap::new();
-    let mut new = Vec::new();
-    for round in 0..rounds.max(3) {
-        let mut times = [BTreeMap::new(), BTreeMap::new(), BTreeMap::new()];
-        for side in if round % 2 == 0 { [0, 1, 2] } else { [2, 1, 0] } {
-            times[side] = times_of([&base, &base, &head][side])?;
-        }
-        let [base, like, ours] = times;
-        new = ours.keys().filter(|name| !base.contains_key(*name)).cloned().collect();
-        for (name, time) in base {
-            let (Some(like), Some(ours)) = (like.get(&name), ours.get(&name)) else { continue };
-            let of = ratios.entry(name).or_default();
-            of[0].push(like / time);
-            of[1].push(ours / time);
-        }
-    }
-    println!("    time of each step, {commit} = 1: its like in the same run, and this checkout");
-    for (name, ratios) in ratios {
-        println!("    {}", verdict(&name, ratios));
-    }
-    new.iter().for_each(|name| println!("    new                         {name}"));
-    Ok(())
 }
 
-/// Builds the `hot_steps` benchmark and returns the path of its executable.
-fn bench_program(tree: &Path, target: &Path) -> Result<PathBuf, String> {
-    let build = ["bench", "--no-run", "--quiet", "-p", "benches", "--bench", "hot_steps"];
-    let mut command = Command::new("cargo");
-    command.args(build).args(["--message-format", "json", "--target-dir"]).arg(target);
-    let (message, _) = capture(command.current_dir(tree))?;
-    let artifact = |line: &str| {
-        let artifact: serde_json::Value = serde_json::from_str(line).ok()?;
-        let is_bench = artifact["target"]["name"] == "hot_steps";
-        is_bench.then(|| artifact["executable"].as_str().map(PathBuf::from))?
-    };
-    message
-        .lines()
-        .find_map(artifact)
-        .ok_or_else(|| "the bench hot_steps does not build".to_owned())
+pub(super) fn program_of_checkout() -> Result<PathBuf, String> {
+    SourceTree::of_checkout("unchanged", &[])?.hot_steps()
 }
 
-/// Returns the median nanoseconds of each benchmarked hot-path operation in a short criterion run.
-fn times_of(program: &Path) -> Result<BTreeMap<String, f64>, String> {
-    let home = top().join("target/bench-times");
-    let _ = std::fs::remove_dir_all(&home);
-    let short = ["--sample-size", "10", "--warm-up-time", "0.1", "--measurement-time", "0.3"];
-    capture(
-        Command::new(program)
-            .args(["--bench", "--noplot", "--nresamples", "1001"])
-            .args(short)
-            .env("CRITERION_HOME", &home),
-    )?;
-    let mut times = BTreeMap::new();
-    for entry in std::fs::read_dir(&home).map_err(|error| error.to_string())?.flatten() {
-        let json = |name: &str| -> Option<serde_json::Value> {
-            let text = std::fs::read_to_string(entry.path().join("new").join(name)).ok()?;
-            serde_json::from_str(&text).ok()
-        };
-        let (Some(bench), Some(found)) = (json("benchmark.json"), json("estimates.json")) else {
+/// Times each step in alternating runs of two builds of `hot_steps`. Describes each step that is
+/// clearly slower, starting with its name.
+pub(super) fn regressions(
+    before: &Path,
+    after: &Path,
+    rounds: usize,
+) -> Result<Vec<String>, String> {
+    let mut ratios: BTreeMap<String, Vec<f64>> = BTreeMap::new();
+    for pair in 0..rounds.max(3) * PAIRS_PER_ROUND {
+        let mut times = [BTreeMap::new(), BTreeMap::new()];
+        for side in [pair % 2, 1 - pair % 2] {
+            times[side] = times_ns([before, after][side])?;
+        }
+        for (step, before) in &times[0] {
+            ratios
+                .entry(step.clone())
+                .or_default()
+                .extend(times[1].get(step).map(|after| after / before));
+        }
+    }
+    println!("    time after over time before: median (quartiles)");
+    let mut found = Vec::new();
+    for (step, ratios) in ratios {
+        if ratios.is_empty() {
+            println!("    skipped: {step}: the checkout has no such step");
             continue;
-        };
-        if let (Some(name), Some(time)) =
-            (bench["full_id"].as_str(), found["median"]["point_estimate"].as_f64())
-        {
-            times.insert(name.to_owned(), time);
+        }
+        let [low, median, high] = quartiles(ratios);
+        println!("    {median:.3} ({low:.3} to {high:.3})  {step}");
+        if is_clearly_slower([low, median, high]) {
+            found.push(format!("{step}: {median:.2} times as long"));
         }
     }
+    Ok(found)
+}
+
+/// Returns the time of each step in the fastest sample of a short criterion run, because other
+/// processes can only add time.
+fn times_ns(program: &Path) -> Result<BTreeMap<String, f64>, String> {
+    let home = testkit::TempDir::default();
+    let mut criterion = Command::new(program);
+    criterion.args(["--bench", "--noplot", "--nresamples=1001", "--sample-size=20"]);
+    criterion.args(["--warm-up-time=0.01", "--measurement-time=0.04"]);
+    capture(criterion.env("CRITERION_HOME", home.path()))?;
+    let step = |entry: std::fs::DirEntry| {
+        let json = |name: &str| -> Option<serde_json::Value> {
+            serde_json::from_slice(&std::fs::read(entry.path().join("new").join(name)).ok()?).ok()
+        };
+        let (bench, samples) = (json("benchmark.json")?, json("sample.json")?);
+        let samples = samples["times"].as_array()?.iter().zip(samples["iters"].as_array()?);
+        let times = samples.filter_map(|(time, runs)| Some(time.as_f64()? / runs.as_f64()?));
+        Some((bench["full_id"].as_str()?.to_owned(), times.min_by(f64::total_cmp)?))
+    };
+    let entries = std::fs::read_dir(home.path()).map_err(|error| error.to_string())?;
+    let times: BTreeMap<_, _> = entries.flatten().filter_map(step).collect();
     if times.is_empty() { Err("criterion left no times".to_owned()) } else { Ok(times) }
 }
 
-/// Formats the time ratios of one benchmarked operation (the base commit to itself, and this
-/// checkout to the base commit), and says whether it became slower or faster.
-fn verdict(name: &str, ratios: [Vec<f64>; 2]) -> String {
-    let spread = |ratios: &[f64]| {
-        let mut sorted = ratios.to_vec();
-        sorted.sort_by(f64::total_cmp);
-        (sorted[sorted.len() / 10], sorted[sorted.len() - 1 - sorted.len() / 10])
-    };
-    let ([like, ours], spreads) = (ratios.clone().map(median), ratios.map(|r| spread(&r)));
-    // Report a change only if nearly all rounds agree and it exceeds the noise of the base against
-    // itself.
-    let own = (spreads[0].1 - 1.0).abs().max((1.0 - spreads[0].0).abs());
-    let message = if spreads[1].0 > 1.0 && ours > 1.0 + (2.0 * own).max(0.03) {
-        "SLOWER"
-    } else if spreads[1].1 < 1.0 && ours < 1.0 - (2.0 * own).max(0.03) {
-        "faster"
-    } else {
-        ""
-    };
-    format!(
-        "{like:.3} ({:.3} to {:.3})  {ours:.3} ({:.3} to {:.3})  {name} {message}",
-        spreads[0].0, spreads[0].1, spreads[1].0, spreads[1].1
-    )
+fn quartiles(mut ratios: Vec<f64>) -> [f64; 3] {
+    ratios.sort_by(f64::total_cmp);
+    [1, 2, 3].map(|quarter| ratios[(ratios.len() - 1) * quarter / 4])
+}
+
+/// Noise can raise the median, but rarely makes the same build lose three quarters of the pairs.
+fn is_clearly_slower([low, median, _]: [f64; 3]) -> bool {
+    median >= RATIO_LIMIT && low > 1.0
 }
 
 #[cfg(test)]
@@ -120,12 +100,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn verdict_reports_only_differences_above_noise() {
-        let same = vec![0.99, 1.0, 1.01];
-        assert!(verdict("x", [same.clone(), vec![1.10, 1.11, 1.12]]).ends_with("SLOWER"));
-        assert!(verdict("x", [same.clone(), vec![0.88, 0.89, 0.90]]).ends_with("faster"));
-        assert!(verdict("x", [same.clone(), vec![0.97, 1.02, 1.08]]).ends_with("x "));
-        let noisy = vec![0.9, 1.0, 1.1];
-        assert!(verdict("x", [noisy, vec![1.10, 1.11, 1.12]]).ends_with("x "));
+    fn step_fails_only_if_it_is_much_slower_and_most_pairs_agree() {
+        let fails = |ratios: [f64; 5]| is_clearly_slower(quartiles(ratios.to_vec()));
+        assert!(fails([1.2, 0.6, 1.2, 1.1, 1.3]));
+        assert!(!fails([1.1, 1.1, 1.1, 1.1, 3.0]));
+        assert!(!fails([0.8, 0.9, 1.2, 1.3, 1.4]));
     }
 }

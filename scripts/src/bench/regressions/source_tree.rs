@@ -1,0 +1,148 @@
+//! Builds the programs to compare from another commit, or from an edited copy of the checkout.
+
+use crate::support::source_edits::{Edit, copy_checkout};
+use crate::support::steps::{self, capture, top};
+use std::path::PathBuf;
+use testkit::Command;
+
+/// A copy of the workspace that builds with the checkout's compiler, profiles, lock file and target
+/// directory, and so reuses its third-party crates.
+///
+/// Cargo identifies a member by its relative path and its version. Each tree therefore has its own
+/// version and program names, so that it never replaces the artifacts of another.
+pub(super) struct SourceTree {
+    name: String,
+    dir: PathBuf,
+    /// The workspace's manifest without the changes for a build.
+    manifest: String,
+}
+
+impl SourceTree {
+    pub(super) fn of_commit(commit: &str) -> Result<Self, String> {
+        let revision = format!("{commit}^{{commit}}");
+        let id = steps::output("git", &["rev-parse", "--short=12", "--verify", &revision])
+            .map_err(|why| format!("{why}; in a shallow clone, run `git fetch --unshallow`"))?;
+        let name = format!("commit-{id}");
+        let dir = top().join("target/regressions").join(&name);
+        let (path, archive) = (dir.display().to_string(), format!("{}.tar", dir.display()));
+        std::fs::create_dir_all(&dir).map_err(|error| format!("{path}: {error}"))?;
+        // The files get the commit's time, so cargo does not compile them a second time.
+        steps::output("git", &["archive", "--output", &archive, &id])?;
+        steps::output("tar", &["-xf", &archive, "-C", &path])?;
+        let _ = std::fs::remove_file(archive);
+        Ok(Self { name, manifest: steps::read(&dir.join("Cargo.toml"))?, dir })
+    }
+
+    pub(super) fn of_checkout(name: &str, edits: &[Edit]) -> Result<Self, String> {
+        let dir = copy_checkout(&format!("regressions/{name}"))?;
+        edits.iter().try_for_each(|edit| edit.apply(&dir))?;
+        Ok(Self { name: name.to_owned(), manifest: steps::read(&dir.join("Cargo.toml"))?, dir })
+    }
+
+    /// Builds `weir serve` without the other subcommands, in the test profile.
+    pub(super) fn broker(&self) -> Result<PathBuf, String> {
+        let main = top().join("benches/serve.rs").display().to_string();
+        self.build("serve", &main, "broker config", Profile::Test)
+    }
+
+    /// Builds the program `benches` in the test profile.
+    pub(super) fn benches(&self) -> Result<PathBuf, String> {
+        let crates = "benches broker clap config libc model object_store runtime testkit wire";
+        self.build("benches", "../benches/src/main.rs", crates, Profile::Test)
+    }
+
+    /// Builds the benchmark `hot_steps` in the release profile, without the broker.
+    pub(super) fn hot_steps(&self) -> Result<PathBuf, String> {
+        let crates = "benches criterion model partition runtime wire";
+        self.build("hot-steps", "../benches/hot_steps.rs", crates, Profile::Release)
+    }
+
+    /// Adds a package with only `crates` as dependencies, and builds the file `main` in it.
+    fn build(
+        &self,
+        program: &str,
+        main: &str,
+        crates: &str,
+        profile: Profile,
+    ) -> Result<PathBuf, String> {
+        let program = format!("{program}-{}", self.name);
+        let checkout = steps::read(&top().join("Cargo.toml"))?;
+        for (file, text) in [
+            ("Cargo.toml", workspace_manifest(&self.manifest, &checkout, &self.name)?),
+            ("Cargo.lock", steps::read(&top().join("Cargo.lock"))?),
+            ("compared/Cargo.toml", package_manifest(&program, main, crates)),
+        ] {
+            steps::write(&self.dir.join(file), &text)?;
+        }
+        let align = format!("-Clink-arg=-T{}/benches/align_functions.ld", top().display());
+        let (verb, flags, folder) = match profile {
+            // For an example of these packages, cargo selects the features of `cargo test`.
+            Profile::Test => ("build", vec!["--workspace", "--exclude=comparators"], "debug"),
+            Profile::Release => {
+                ("rustc", vec!["--release", "--package=compared", "--", &align], "release")
+            }
+        };
+        let (target, manifest) = (steps::target_dir()?, self.dir.join("Cargo.toml"));
+        // In the gate, the build gets the processor time that the tests leave.
+        let mut cargo = Command::new("nice");
+        cargo.args(["-n", "19", "cargo", verb, "--quiet", "--offline", "--example", &program]);
+        cargo.arg("--manifest-path").arg(manifest).arg("--target-dir").arg(&target).args(flags);
+        println!("    building {program}");
+        capture(cargo.current_dir(top())).map_err(|why| format!("{program}: {why}"))?;
+        Ok(target.join(folder).join("examples").join(program))
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Profile {
+    Test,
+    Release,
+}
+
+/// Returns the manifest `own` with the profiles of `checkout`, the added package, and a version
+/// that contains `name`.
+fn workspace_manifest(own: &str, checkout: &str, name: &str) -> Result<String, String> {
+    const PROFILES: &str = "\n[profile.";
+    let edited = || {
+        let (start, rest) = own.split_once(PROFILES)?.0.split_once("\nversion = ")?;
+        let (rest, profiles) = (rest.split_once('\n')?.1, checkout.split_once(PROFILES)?.1);
+        let start = start.replace("\nmembers = [", "\nmembers = [\"compared\", ");
+        Some(format!("{start}\nversion = \"0.0.0-{name}\"\n{rest}{PROFILES}{profiles}"))
+    };
+    edited().ok_or(format!("{name}: Cargo.toml must have a version and end with the profiles"))
+}
+
+fn package_manifest(program: &str, main: &str, crates: &str) -> String {
+    let mut text = format!(
+        "package = {{ name = \"compared\", version.workspace = true, edition.workspace = true }}\n\
+         example = [{{ name = {program:?}, path = {main:?} }}]\n"
+    );
+    for name in crates.split(' ') {
+        text += &match name {
+            // The library needs few crates, whereas its own package depends on the broker.
+            "benches" => "lib = { name = \"benches\", path = \"../benches/src/lib.rs\" }\n".into(),
+            _ => format!("dependencies.{name}.workspace = true\n"),
+        };
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tree_has_its_own_version_and_the_profiles_of_the_checkout() {
+        let checkout = steps::read(&top().join("Cargo.toml")).unwrap();
+        let old = checkout.replace("opt-level = 1", "opt-level = 3");
+        let tree = workspace_manifest(&old, &checkout, "old").unwrap();
+        let [tree, checkout] = [tree, checkout].map(|text| text.parse::<toml::Table>().unwrap());
+        assert_eq!(tree["profile"], checkout["profile"]);
+        assert_eq!(tree["workspace"]["package"]["version"].as_str(), Some("0.0.0-old"));
+    }
+
+    #[test]
+    fn missing_commit_is_an_error() {
+        assert!(SourceTree::of_commit(&"0".repeat(40)).is_err());
+    }
+}
