@@ -19,6 +19,9 @@ jobs:
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The gate builds the last release, to compare instruction counts.
+          fetch-depth: 0
       # Root can install packages, mount file systems and create cgroups, so fewer tests are skipped.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" bash .ci/run
       - if: failure()
@@ -34,7 +37,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: ["backends,install,criterion", "timing,loadgen,releases,alerts,balancing,tiered", java, suites, "audit,fuzz", mutants, seeds]
+        parts: ["backends,install,criterion", "timing,loadgen,releases,alerts,balancing,tiered", java, suites, "audit,fuzz,simulations", mutants, seeds]
     steps:
       - uses: actions/checkout@v4
         with:

@@ -23,7 +23,6 @@ const GATE_BUDGETS: Budgets = &[
     (PROCESSES, 280),
     (COMPUTING, 400),
     ("tests that use real time", 100),
-    ("loadgen against librdkafka", 25),
     ("work counts", 40),
     ("total", 1500),
 ];
@@ -41,10 +40,12 @@ const QUICK_BUDGETS: Budgets = &[
     ("total", 120),
 ];
 const PROCESSES: &str = "real clients and further process-level tests";
-const COMPUTING: &str = "slow simulations and unit tests, and criterion (in the background)";
+const COMPUTING: &str = "instruction counts, simulations and slow unit tests (in the background)";
 
 /// The xtask subcommands with which the default `cargo xtask check` tests real Kafka clients.
 pub(crate) const CLIENT_VERBS: [&[&str]; 3] = [&["compat"], &["procedures"], &["configurations"]];
+/// The xtask subcommand that compares instruction counts with the last release.
+pub(crate) const INSTRUCTIONS: &[&str] = &["bench", "--instructions"];
 /// The release in which clippy found nothing in `benches/comparators`.
 const COMPARATORS_LINTED_AT: &str = "d3aeaa57";
 
@@ -91,7 +92,10 @@ pub(crate) fn run(without_compat: bool) -> Done {
             .filter(move |test| (test.tier, test.group()) == (Tier::Gate, group))
             .map(Test::job)
     };
-    let computing = jobs_of(Group::Simulation).map(Job::at_low_priority);
+    let seeds = test_plan::gate_seed_jobs(&tests, &testkit::seeds::failed_seeds()?);
+    let computing = jobs_of(Group::Simulation).chain(seeds).map(Job::at_low_priority);
+    // This job is the longest, so it comes first. It lowers the priority of its build itself.
+    let computing = [prebuilt(INSTRUCTIONS)].into_iter().chain(computing);
     // Some unit tests use real timers, so they keep their priority, and come last.
     let computing: Vec<Job> = computing.chain(jobs_of(Group::Unit)).collect();
     let mut processes = Vec::new();
@@ -112,9 +116,6 @@ pub(crate) fn run(without_compat: bool) -> Done {
         report.background_step(COMPUTING, elapsed, jobs);
     });
     run_step(&mut report, "tests that use real time", &real_time, 2 * cores() + 1);
-    if !without_compat {
-        run_step(&mut report, "loadgen against librdkafka", &[prebuilt(&["fidelity"])], 1);
-    }
     run_step(&mut report, "work counts", &[prebuilt(&["bench", "--counts"])], 1);
     report.finish()
 }

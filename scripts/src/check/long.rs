@@ -5,12 +5,9 @@ use crate::check::gate::{self, cores, prebuilt, run_step};
 use crate::check::jobs::{Job, run_all};
 use crate::check::report::Report;
 use crate::check::test_plan::{self, Group, Test, Tier};
-use crate::compat::operations::RELEASES;
+use crate::compat::operations::LAST_RELEASE;
 use crate::support::steps::{Done, works};
 use std::time::{Duration, Instant, UNIX_EPOCH};
-
-/// The commit of the newest release, which criterion compares against.
-const LAST_RELEASE: &str = RELEASES[RELEASES.len() - 1];
 
 /// A part of the long check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -19,7 +16,7 @@ pub(crate) enum Part {
     Backends,
     /// The tests that compare times, such as the delay that one client causes for others
     Timing,
-    /// The tests of loadgen that need the whole machine: faults, stalls and overload
+    /// The tests of loadgen that need the whole machine: faults, stalls, overload and the comparison with librdkafka
     Loadgen,
     /// `cargo install` and the release archive, each running the main job, and the container image
     Install,
@@ -31,7 +28,7 @@ pub(crate) enum Part {
     Balancing,
     /// Tiered storage on a real S3 server, through crashes and a restore
     Tiered,
-    /// Instruction counts against the baseline, criterion against the last release, and clippy on the comparators
+    /// Criterion against the last release, and clippy on the comparators
     Criterion,
     /// Apache Kafka as a peer, its Java clients and its tools
     Java,
@@ -43,6 +40,8 @@ pub(crate) enum Part {
     Fuzz,
     /// A random sample of all mutants, or those that --mutants names
     Mutants,
+    /// All fixed seeds of the simulations of whole brokers, in which each kind of fault must occur
+    Simulations,
     /// Fresh simulator seeds
     Seeds,
 }
@@ -55,6 +54,7 @@ enum Step {
     Backends,
     Timing,
     Loadgen,
+    Simulations,
     Comparators,
     Fuzz,
     Mutants,
@@ -71,7 +71,8 @@ impl Part {
         match self {
             Self::Backends => vec![Step::Backends],
             Self::Timing => vec![Step::Timing],
-            Self::Loadgen => vec![Step::Loadgen],
+            Self::Loadgen => vec![Step::Loadgen, Xtask(&["fidelity"], &["python3"])],
+            Self::Simulations => vec![Step::Simulations],
             Self::Install => vec![
                 Xtask(&["install-test"], &["git"]),
                 Xtask(&["image-test"], &["python3", "kcat", "ip", "openssl", "keytool"]),
@@ -80,11 +81,9 @@ impl Part {
             Self::Alerts => vec![Xtask(&["alerts"], &["python3"])],
             Self::Balancing => vec![Xtask(&["balancing"], &["python3"])],
             Self::Tiered => vec![Xtask(&["tiered"], &["python3"])],
-            Self::Criterion => vec![
-                Xtask(&["bench", "--check"], &["valgrind"]),
-                Xtask(&["bench", "--compare", LAST_RELEASE], &["git"]),
-                Step::Comparators,
-            ],
+            Self::Criterion => {
+                vec![Xtask(&["bench", "--compare", LAST_RELEASE], &["git"]), Step::Comparators]
+            }
             Self::Java => vec![
                 Xtask(&["compat", "java-groups"], JAVA),
                 Xtask(&["compat", "mixed"], JAVA),
@@ -154,6 +153,7 @@ pub(crate) fn verbs(parts: &[Part]) -> Vec<&'static [&'static str]> {
         Step::Backends => Some(&["compat"][..]),
         Step::Timing
         | Step::Loadgen
+        | Step::Simulations
         | Step::Comparators
         | Step::Fuzz
         | Step::Mutants
@@ -181,6 +181,9 @@ pub(crate) fn run(parts: &[Part], budget: Duration, mutants: Option<&str>) -> Do
             Step::Backends => run_on_both_backends(&mut report, &tests, deadline),
             Step::Timing => run_tier(&mut report, &tests, Tier::Timing, cores(), deadline),
             Step::Loadgen => run_tier(&mut report, &tests, Tier::Loadgen, 1, deadline),
+            Step::Simulations => {
+                run_tier(&mut report, &tests, Tier::Simulations, cores(), deadline)
+            }
             Step::Comparators => run_within(&mut report, gate::clippy(true), left),
             Step::Fuzz => run_fuzz_tests(&mut report, &tests, seed, deadline),
             Step::Mutants => {

@@ -62,8 +62,9 @@ impl Options {
     pub(crate) fn verbs(&self) -> Vec<&'static [&'static str]> {
         match self.long {
             true => long::verbs(&self.chosen_parts()),
-            false if self.quick || self.without_compat => Vec::new(),
-            false => gate::CLIENT_VERBS.to_vec(),
+            false if self.quick => Vec::new(),
+            false if self.without_compat => vec![gate::INSTRUCTIONS],
+            false => [&gate::CLIENT_VERBS[..], &[gate::INSTRUCTIONS]].concat(),
         }
     }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use testkit::Command;
+use testkit::seeds::FailedSeed;
 
 /// Modules of the `process` test binary. The default `cargo xtask check` runs a sample of their
 /// tests a second time, on the epoll back end.
@@ -29,8 +30,8 @@ const ON_EPOLL: [&str; 10] = [
 const AS_CLUSTER_OF_ONE: [&str; 6] =
     ["answers", "bad_input", "fetch", "groups", "share_groups", "transactions"];
 /// For the modules in `ON_EPOLL` and `AS_CLUSTER_OF_ONE`, the default `cargo xtask check` runs
-/// every sixth test a second time in that mode. `check --long` repeats all of them.
-const GATE_REPEATS_ONE_IN: usize = 6;
+/// every twelfth test a second time in that mode. `check --long` repeats all of them.
+const GATE_REPEATS_ONE_IN: usize = 12;
 /// Modules that the quick check runs.
 const QUICK: [&str; 8] = [
     "admin",
@@ -71,6 +72,9 @@ const BUILD: [&str; 7] = [
 ];
 /// The reason of the tests that need processor time when their timers expire.
 const REAL_TIME: &str = "uses real time";
+/// The reason of the tests whose first and recorded seeds also run in the gate. The module of such a
+/// test has the name of its simulation.
+const MANY_SEEDS: &str = "many seeds";
 
 /// The command that runs a test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +87,8 @@ pub(crate) enum Tier {
     Timing,
     /// The part `loadgen` of the long check.
     Loadgen,
+    /// The part `simulations` of the long check.
+    Simulations,
     /// Another command, which sets up a peer for the test.
     Other,
 }
@@ -94,6 +100,7 @@ impl Tier {
             Some("cargo xtask check") => Ok(Self::Gate),
             Some("cargo xtask check --long --parts timing") => Ok(Self::Timing),
             Some("cargo xtask check --long --parts loadgen") => Ok(Self::Loadgen),
+            Some("cargo xtask check --long --parts simulations") => Ok(Self::Simulations),
             Some("cargo xtask differential" | "docs/operations/object-store.md") => Ok(Self::Other),
             _ => Err(format!(
                 "no check runs it, because it is ignored with {text:?}; write \
@@ -127,7 +134,8 @@ pub(crate) struct Test {
     executable: PathBuf,
     dir: PathBuf,
     pub(crate) tier: Tier,
-    uses_real_time: bool,
+    /// The text of its `ignore` attribute, or empty.
+    reason: String,
 }
 
 impl Test {
@@ -135,7 +143,7 @@ impl Test {
         match (self.package.as_str(), self.target.as_str()) {
             ("sim" | "sim_cluster", _) => Group::Simulation,
             _ if self.tier == Tier::Loadgen => Group::Exclusive,
-            _ if self.tier == Tier::Timing || self.uses_real_time => Group::RealTime,
+            _ if self.tier == Tier::Timing || self.reason.starts_with(REAL_TIME) => Group::RealTime,
             ("weir", "process" | "allocations") | ("loadgen", "integration" | "program") => {
                 Group::Process
             }
@@ -220,6 +228,21 @@ pub(crate) fn gate_jobs_as_cluster_of_one(tests: &[Test]) -> impl Iterator<Item 
     sample(tests, &AS_CLUSTER_OF_ONE).filter_map(Test::job_as_cluster_of_one)
 }
 
+/// The first and the recorded seeds of the simulations whose other seeds are in the long check.
+pub(crate) fn gate_seed_jobs(tests: &[Test], failed: &[FailedSeed]) -> Vec<Job> {
+    let jobs_of = |test: &Test| {
+        let simulation = test.name.rsplit("::").nth(1).unwrap_or_default();
+        let recorded = || failed.iter().filter(|failed| failed.simulation == simulation);
+        // Only the whole test expects an open seed to fail.
+        if recorded().any(|failed| failed.open.is_some()) {
+            return vec![test.job()];
+        }
+        let job = |seed| test.job().env("WEIR_SEED", seed).labelled(&format!("seed {seed}"));
+        [0].into_iter().chain(recorded().map(|failed| failed.seed)).map(job).collect()
+    };
+    tests.iter().filter(|test| test.reason.starts_with(MANY_SEEDS)).flat_map(jobs_of).collect()
+}
+
 /// One batch of seeds for every simulation, starting at the seed `from`.
 pub(crate) fn seed_jobs(tests: &[Test], from: u64) -> Result<Vec<Job>, String> {
     let job = |(simulation, runs): (&str, u64)| {
@@ -277,7 +300,7 @@ pub(crate) fn build() -> Result<Vec<Test>, String> {
             let tier = ignored.as_deref().map_or(Ok(Tier::Plain), Tier::of_ignored);
             tests.push(Test {
                 tier: tier.map_err(|why| format!("{package}/{target} {name}: {why}"))?,
-                uses_real_time: ignored.is_some_and(|text| text.starts_with(REAL_TIME)),
+                reason: ignored.unwrap_or_default(),
                 package: package.to_string(),
                 target: target.to_owned(),
                 name,
@@ -341,6 +364,27 @@ mod tests {
         let tier = |test| Tier::of_ignored(&ignore_text(report, test));
         assert_eq!(tier("a::bc"), Ok(Tier::Gate));
         assert!(["a::b", "d", "e"].into_iter().all(|test| tier(test).is_err()));
+    }
+
+    #[test]
+    fn gate_runs_the_first_and_the_recorded_seeds_of_a_long_simulation() {
+        let test = Test {
+            package: "p".into(),
+            target: "t".into(),
+            name: "a::b::holds".into(),
+            executable: PathBuf::new(),
+            dir: PathBuf::new(),
+            tier: Tier::Simulations,
+            reason: MANY_SEEDS.into(),
+        };
+        let failed = [("a", 5), ("b", 7)].map(|(name, seed)| FailedSeed {
+            simulation: name.into(),
+            seed,
+            open: None,
+        });
+        let names: Vec<_> =
+            gate_seed_jobs(&[test], &failed).into_iter().map(|job| job.name).collect();
+        assert_eq!(names, ["p/t a::b::holds [seed 0]", "p/t a::b::holds [seed 7]"]);
     }
 
     #[test]

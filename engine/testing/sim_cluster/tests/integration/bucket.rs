@@ -4,7 +4,7 @@ use sim_cluster::{Outcome, run_bucket};
 use testkit::seeds::run_seeds;
 
 #[test]
-#[ignore = "slow: cargo xtask check"]
+#[ignore = "many seeds: cargo xtask check --long --parts simulations"]
 fn bucket_guarantees_hold() {
     let (total, enough) = run_seeds("bucket", 5, run_bucket, Outcome::add);
     if enough {

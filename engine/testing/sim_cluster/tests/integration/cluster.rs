@@ -5,7 +5,7 @@ use sim_cluster::{Outcome, run};
 use testkit::seeds::run_seeds;
 
 #[test]
-#[ignore = "slow: cargo xtask check"]
+#[ignore = "many seeds: cargo xtask check --long --parts simulations"]
 fn cluster_guarantees_hold() {
     let (total, enough) = run_seeds("cluster", 40, run, Outcome::add);
     if enough {

@@ -5,7 +5,7 @@ use sim_cluster::{Outcome, run_quorum};
 use testkit::seeds::run_seeds;
 
 #[test]
-#[ignore = "slow: cargo xtask check"]
+#[ignore = "many seeds: cargo xtask check --long --parts simulations"]
 fn quorum_guarantees_hold() {
     let (total, enough) = run_seeds("quorum", 20, run_quorum, Outcome::add);
     if enough {

@@ -5,7 +5,7 @@ use sim_cluster::{Outcome, USUAL_SEEDS, run_replicated};
 use testkit::seeds::run_seeds;
 
 #[test]
-#[ignore = "slow: cargo xtask check"]
+#[ignore = "many seeds: cargo xtask check --long --parts simulations"]
 fn replicated_guarantees_hold() {
     let (total, enough) = run_seeds("replicated", 40, run_replicated, Outcome::add);
     if enough {
@@ -20,7 +20,7 @@ fn replicated_guarantees_hold() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask check"]
+#[ignore = "slow: cargo xtask check --long --parts simulations"]
 fn replicated_simulation_with_varied_workloads_compacts_and_deletes_records() {
     let mut total = Outcome::default();
     for seed in USUAL_SEEDS..USUAL_SEEDS + 12 {

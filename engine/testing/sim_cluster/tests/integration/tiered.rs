@@ -4,7 +4,7 @@ use sim_cluster::{Outcome, run_tiered};
 use testkit::seeds::run_seeds;
 
 #[test]
-#[ignore = "slow: cargo xtask check"]
+#[ignore = "many seeds: cargo xtask check --long --parts simulations"]
 fn tiered_guarantees_hold() {
     let (total, enough) = run_seeds("tiered", 4, run_tiered, Outcome::add);
     if enough {

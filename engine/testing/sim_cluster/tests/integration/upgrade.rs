@@ -244,7 +244,7 @@ fn upgrade(seed: u64, files: &Files, moves_groups: bool) -> u64 {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask check"]
+#[ignore = "many seeds: cargo xtask check --long --parts simulations"]
 fn the_data_of_every_release_survives_interrupted_upgrades() {
     for (release, seeds) in [("7b6f476", 60), ("919a7f9", 6), ("e4b4a877", 6)] {
         let files = unpack(release);

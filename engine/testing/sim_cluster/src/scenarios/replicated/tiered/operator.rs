@@ -259,7 +259,7 @@ fn run(seed: u64) -> u64 {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask check"]
+#[ignore = "many seeds: cargo xtask check --long --parts simulations"]
 fn random_operator_actions_lose_no_record_and_every_restore_keeps_transactions_atomic() {
     let (partial, is_enough) = run_seeds("operator", 4, run, |sum, partial| *sum += partial);
     assert!(!is_enough || partial >= 4, "only {partial} restores had to drop transactions");

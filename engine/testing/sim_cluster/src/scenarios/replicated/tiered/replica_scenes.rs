@@ -92,7 +92,7 @@ fn a_follower_that_is_behind_the_leaders_local_log_skips_to_the_bucket() {
 /// log that ends below the leader's log start offset. The fetcher has a slow link, so its decision
 /// arrives before, during or after the follower initializes its log from the bucket.
 #[test]
-#[ignore = "slow: cargo xtask check"]
+#[ignore = "slow: cargo xtask check --long --parts simulations"]
 fn a_follower_behind_the_log_start_offset_starts_from_the_bucket_once() {
     let mut stage = Stage::replicated();
     let (leader, follower) = (stage.machine(1), stage.machine(3));
