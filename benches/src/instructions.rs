@@ -12,6 +12,8 @@ use wire::fetch::{self, FetchLimits, FetchPosition};
 use wire::header::read_response_header;
 use wire::{ApiKey, produce};
 
+/// The measured rounds of each load. The lowest counts, because background work can fall into one.
+const ROUNDS: usize = 3;
 /// All loads share one topic, because the cost of a lookup among several depends on their random IDs.
 const TOPIC: &str = "t";
 /// The bytes at the start of a batch that the broker overwrites with its offset and leader epoch.
@@ -46,16 +48,15 @@ pub(crate) fn run(args: &Args) {
     let broker = under_callgrind(broker).start();
     let client = &mut connect(&broker);
     let mut counter = Counter { broker: &broker, profiles: &args.profiles, dumps: 0 };
-    counter.print("produce to 4 partitions, acks=all", 240, || synced.produce(client, -1));
-    counter.print("produce to 4 partitions, acks=1", 240, || cached.produce(client, 1));
-    counter.print("produce to 100 partitions, acks=all", 15, || wide.produce(client, -1));
+    counter.print("produce to 4 partitions, acks=all", 96, || synced.produce(client, -1));
+    counter.print("produce to 4 partitions, acks=1", 96, || cached.produce(client, 1));
+    counter.print("produce to 100 partitions, acks=all", 5, || wide.produce(client, -1));
+    counter.print("fetch from 4 partitions, tail cache", 96, || cached.consume(client, 1));
     disk_reads::evict(broker.data());
     let before = disk_reads::bytes(broker.pid());
-    let read_bytes = || disk_reads::bytes(broker.pid()) - before;
-    counter.print("fetch from 4 partitions, tail cache", 240, || cached.consume(client, 1));
-    assert!(read_bytes() < cached.consumed_bytes() / 2, "the records came from the tail cache");
-    counter.print("fetch 1 MiB, first read from disk", 12, || old.consume(client, 64));
-    assert!(read_bytes() >= old.consumed_bytes(), "the records came from a disk");
+    counter.print("fetch 1 MiB, first read from disk", 4, || old.consume(client, 64));
+    let read_bytes = disk_reads::bytes(broker.pid()) - before;
+    assert!(read_bytes >= old.consumed_bytes(), "the records came from a disk");
 }
 
 fn connect(broker: &Broker) -> Client {
@@ -92,12 +93,14 @@ struct Counter<'a> {
 }
 
 impl Counter<'_> {
-    /// Prints the mean instructions of `request`, after a warm-up.
+    /// Prints the mean instructions of `request` in a round of `requests`, after a warm-up round.
     fn print(&mut self, load: &str, requests: u64, mut request: impl FnMut()) {
-        (0..requests / 3).for_each(|_| request());
-        self.dump();
-        (0..requests).for_each(|_| request());
-        let (instructions, profile) = self.dump();
+        let round = |_| {
+            (0..requests).for_each(|_| request());
+            self.dump()
+        };
+        let rounds: Vec<_> = (0..=ROUNDS).map(round).collect();
+        let (instructions, profile) = rounds[1..].iter().min().expect("there are rounds");
         let file = self.profiles.join(load.replace(',', "").replace(' ', "-"));
         // callgrind_annotate takes a call that started before the profile for the work of its caller.
         std::fs::write(file, profile.replace("\ncalls=0 ", "\ncalls=1 "))

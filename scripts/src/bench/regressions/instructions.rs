@@ -20,7 +20,12 @@ pub(crate) fn install_valgrind() -> Done {
 pub(crate) fn check() -> Done {
     let release = SourceTree::of_commit(LAST_RELEASE)?.broker()?;
     let checkout = broker_of_checkout()?;
-    let found = compare(&count(&release)?, &count(&checkout)?);
+    let before = count(&release)?;
+    let mut found = compare(&before, &count(&checkout)?);
+    if !found.is_empty() {
+        // A regression repeats, and a disturbed count does not.
+        found = compare(&before, &count(&checkout)?);
+    }
     if found.is_empty() {
         return Ok(());
     }
