@@ -48,7 +48,7 @@ pub(crate) fn run(args: &Args) {
     let broker = under_callgrind(broker).start();
     let client = &mut connect(&broker);
     let mut counter = Counter { broker: &broker, profiles: &args.profiles, dumps: 0 };
-    counter.print("produce to 4 partitions, acks=all", 96, || synced.produce(client, -1));
+    counter.print("produce to 4 partitions, acks=all", 288, || synced.produce(client, -1));
     counter.print("produce to 4 partitions, acks=1", 96, || cached.produce(client, 1));
     counter.print("produce to 100 partitions, acks=all", 5, || wide.produce(client, -1));
     counter.print("fetch from 4 partitions, tail cache", 96, || cached.consume(client, 1));
