@@ -21,6 +21,10 @@ static struct timespec from_ns(long long ns) {
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
     int failed = syscall(SYS_clock_gettime, clock, time);
+    if (!failed && clock == CLOCK_MONOTONIC) {
+        // If this clock fell behind the kernel's, a wait for an absolute deadline would spin.
+        time->tv_sec += 1000000;
+    }
     if (!failed && clock == CLOCK_MONOTONIC && slowed_at_ns) {
         // The added second keeps the clock ahead of a thread that read it during the switch.
         *time = from_ns(slowed_at_ns + SECOND_NS + (to_ns(*time) - slowed_at_ns) / FACTOR);
