@@ -4,7 +4,7 @@
 use model::crc32c;
 use runtime::buffer::{ChunkPool, ChunkWriter};
 use runtime::file::{File, OpenOptions};
-use runtime::page_cache::{CachedFile, Check};
+use runtime::page_cache::{CachedFile, NewCheck, Revocation};
 use runtime::socket::{Listener, Socket};
 use runtime::{Io, Runtime, fs};
 use std::io::{self, Read};
@@ -32,15 +32,16 @@ pub(crate) struct Args {
 enum Way {
     Direct,
     Memory,
-    Cold,
-    Warm,
+    Verified,
+    Unverified,
 }
 
-const WAYS: [(Way, &str); 4] = [
+const WAYS: [(Way, &str); 5] = [
     (Way::Direct, "direct read, CRC, send"),
     (Way::Memory, "send from memory"),
-    (Way::Cold, "read through the page cache, CRC, splice"),
-    (Way::Warm, "splice of verified pages"),
+    (Way::Verified, "first read: CRC, splice"),
+    (Way::Verified, "reread: CRC, splice"),
+    (Way::Unverified, "reread: splice"),
 ];
 
 fn positions() -> impl Iterator<Item = u64> {
@@ -61,37 +62,39 @@ async fn round(path: &Path, socket: &Socket) -> io::Result<()> {
     }
     let direct = File::open(path, OpenOptions { direct: true, ..OpenOptions::default() })?;
     let (cached, expected) = (CachedFile::open(path, true)?, crc32c::checksum(piece.bytes()));
-    let check: Check = Arc::new(move |bytes| crc32c::checksum(bytes) == expected);
-    let mut pool = ChunkPool::of_huge_pages(PIECE_BYTES, 2, 2);
+    let new_check: NewCheck = Arc::new(move || {
+        let (mut crc, mut left) = (crc32c::Digest::default(), PIECE_BYTES);
+        Box::new(move |bytes| {
+            crc.update(bytes);
+            left -= bytes.len();
+            left > 0 || crc.finish() == expected
+        })
+    });
+    let (mut pool, sends) = (ChunkPool::of_huge_pages(PIECE_BYTES, 2, 2), Revocation::default());
     for (way, name) in WAYS {
-        let (before, mut is_evicted) = (cpu_s(), false);
+        let before = cpu_s();
         for position in positions() {
-            let (range, into) = (position..position + PIECE_BYTES as u64, pool.take_or_grow());
-            let (read, buffer) = match way {
-                Way::Direct => direct.read_at(into, position, PIECE_BYTES).await,
-                Way::Cold => cached.read_at(into, position, PIECE_BYTES).await,
-                Way::Memory | Way::Warm => (Ok(0), into),
-            };
-            if read? > 0 && !check(buffer.bytes()) {
-                return Err(io::Error::other("the disk returned other bytes"));
-            }
-            if way == Way::Cold {
-                cached.mark_verified(range.clone());
-            }
             match way {
-                Way::Direct => socket.send(&mut vec![buffer.share(0..PIECE_BYTES)]).await?,
+                Way::Direct => {
+                    let (read, buffer) =
+                        direct.read_at(pool.take_or_grow(), position, PIECE_BYTES).await;
+                    if read? < PIECE_BYTES || !new_check()(buffer.bytes()) {
+                        return Err(io::Error::other("the disk returned other bytes"));
+                    }
+                    socket.send(&mut vec![buffer.share(0..PIECE_BYTES)]).await?;
+                    pool.retire(buffer);
+                }
                 Way::Memory => socket.send(&mut vec![piece.share(0..PIECE_BYTES)]).await?,
-                Way::Cold | Way::Warm => match cached.lend(range, &check) {
-                    Some(range) => socket.send_file(&range).await?,
-                    None => is_evicted = true,
-                },
+                Way::Verified | Way::Unverified => {
+                    let check = (way == Way::Verified).then(|| Arc::clone(&new_check));
+                    let range = position..position + PIECE_BYTES as u64;
+                    let range = cached.lend(range, check, &sends, || Some(Arc::default()));
+                    let no_range = || io::Error::other("the file system has no direct I/O");
+                    socket.send_file(&range.ok_or_else(no_range)?).await?;
+                }
             }
-            pool.retire(buffer);
         }
-        match is_evicted {
-            true => println!("     - the kernel evicted pages  {name}"),
-            false => println!("{:6.2} CPU s per GiB  {name}", cpu_s() - before),
-        }
+        println!("{:6.2} CPU s per GiB  {name}", cpu_s() - before);
     }
     fs::remove_file(path)
 }

@@ -25,6 +25,8 @@ pub struct ListenerLimits {
 pub struct FetchSettings {
     /// `fetch.max.bytes`.
     pub response_bytes_max: i32,
+    /// `weir.fetch.check.crcs`.
+    pub checks_crcs: bool,
     /// `replica.fetch.response.max.bytes`.
     pub replica_response_bytes_max: i32,
     /// `replica.fetch.max.bytes`.
@@ -86,6 +88,7 @@ impl Values {
         let (number, wait) = (|name| self.number(name) as i32, "replica.fetch.wait.max.ms");
         FetchSettings {
             response_bytes_max: number("fetch.max.bytes"),
+            checks_crcs: self.flag("weir.fetch.check.crcs"),
             // A fetch always returns its first batch, so a limit of 0 means the same as 1.
             replica_response_bytes_max: number("replica.fetch.response.max.bytes").max(1),
             replica_partition_bytes_max: number("replica.fetch.max.bytes").max(1),

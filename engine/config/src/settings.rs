@@ -674,11 +674,16 @@ settings! {
      receiving requests over 1 MiB, and for waiting fetches. When it is exhausted, new requests \
      wait, and fetches return within 500 ms. The default is reduced to 1/16 of the memory limit.";
     "weir.queued.max.answer.bytes" = "134217728", Long("BYTES", 1 << 20, 1 << 40),
-    "Memory for unsent fetch responses, across all shards. Fetches return less data as it fills. \
-     Other responses have the same amount again; beyond it, large responses wait and connections \
-     that do not read are closed. The default is reduced to 1/16 of the memory limit.";
+    "Memory for unsent fetch responses, across all shards. Fetches return less data as it fills, \
+     but followers can always use a quarter of this amount. Other responses have the same amount \
+     again, beyond which large ones wait. Connections that do not read are closed when either is \
+     short. The default is reduced to 1/16 of the memory limit.";
     "fetch.max.bytes" = "57671680", Int("BYTES", 1024, INT_MAX),
     "The maximum size of a fetch response; a larger first batch is still returned.";
+    "weir.fetch.check.crcs" = "true", Flag,
+    "Whether the broker verifies the batches that it sends to consumers from the page cache \
+     without a copy. With false, a consumer can get corrupt records, as in Kafka. Batches for \
+     followers, and those that the broker copies, as over TLS, are always verified.";
     "weir.fetch.linger.ms" = "1", Int("MS", 0, 100),
     "Maximum time for which the broker gathers batches for a caught-up consumer of busy \
      partitions. This trades latency for less CPU. 0 returns each batch immediately.";

@@ -30,14 +30,16 @@ pub struct File {
 }
 
 /// Clears O_DIRECT, and returns true, if the file needs more alignment than `BLOCK_BYTES`, as on a
-/// device with 16 KiB sectors. Such a file opens, but every transfer would fail with EINVAL.
+/// device with 16 KiB sectors. Such a file opens, but every transfer would fail with EINVAL. An
+/// alignment of 0 means that the kernel would buffer the transfers, as on ext4 with `data=journal`.
 fn fall_back_if_unaligned(fd: RawFd) -> bool {
     // SAFETY: plain C structure; all zeroes is valid, and is what an older kernel leaves.
     let mut stat: libc::statx = unsafe { std::mem::zeroed() };
     let (path, flags) = (c"".as_ptr(), libc::AT_EMPTY_PATH);
     // SAFETY: the descriptor is open, the path is terminated, and `stat` is a valid place.
     unsafe { libc::statx(fd, path, flags, libc::STATX_DIOALIGN, &raw mut stat) };
-    if stat.stx_dio_offset_align.max(stat.stx_dio_mem_align) as usize <= BLOCK_BYTES {
+    let alignment = stat.stx_dio_offset_align.max(stat.stx_dio_mem_align) as usize;
+    if stat.stx_mask & libc::STATX_DIOALIGN == 0 || (1..=BLOCK_BYTES).contains(&alignment) {
         return false;
     }
     // SAFETY: the descriptor is open, and both calls take only numbers.
@@ -304,13 +306,23 @@ impl File {
             return with_simulation(|simulation| simulation.len(self.fd))
                 .expect("a simulated file");
         }
+        Ok(self.stat()?.st_size as u64)
+    }
+
+    /// Whether the file has no name any more.
+    pub(crate) fn is_deleted(&self) -> bool {
+        with_simulation(|simulation| simulation.is_deleted(self.fd))
+            .unwrap_or_else(|| self.stat().is_ok_and(|stat| stat.st_nlink == 0))
+    }
+
+    fn stat(&self) -> io::Result<libc::stat> {
         // SAFETY: `stat` is a plain C structure, for which all zeroes is a valid value.
         let mut stat: libc::stat = unsafe { std::mem::zeroed() };
         // SAFETY: the descriptor is open, and `stat` is valid for the call to write.
         if unsafe { libc::fstat(self.fd, &raw mut stat) } < 0 {
             return Err(io::Error::last_os_error());
         }
-        Ok(stat.st_size as u64)
+        Ok(stat)
     }
 
     pub(crate) fn descriptor(&self) -> Option<&Arc<Descriptor>> {

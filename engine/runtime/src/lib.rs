@@ -41,6 +41,7 @@ mod reactor;
 pub mod receive_buffer;
 pub mod reserve_file;
 mod ring;
+mod send_file;
 pub mod simulated;
 mod slice;
 mod sockaddr;

@@ -1,69 +1,66 @@
-//! Files that are read through the page cache, and verified ranges of them that a socket can send.
+//! Files that are read through the page cache, and ranges of them that a socket can send.
 //!
-//! A verification holds only for the pages that were verified. Once the kernel has evicted one, the
-//! next read takes it from the disk again. Readahead is therefore off, every read first checks that
-//! the verified pages in its way are still resident, and every send checks its own.
+//! Nothing remembers that a page was verified, because the kernel or another program can replace it
+//! at any time. A range carries its check, which every send applies to the bytes that it sends.
 #![allow(unsafe_code)]
 
-use crate::buffer::{ChunkWriter, SharedBytes};
-use crate::clock::{self, Nanos};
-use crate::descriptor::Descriptor;
+use crate::buffer::{ChunkWriter, HUGE_PAGE_BYTES, SharedBytes};
 use crate::file::{File, OpenOptions};
 use crate::thread_core::with_simulation;
-use crate::uring_denial::filter_kills_mincore;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::io;
 use std::ops::Range;
-use std::os::fd::RawFd;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Weak};
 
-/// The time after which a file's ranges in the page cache no longer count as verified. They expire
-/// because another program, such as a backup, can reload evicted pages unnoticed.
-const VERIFIED_FOR: Duration = Duration::from_secs(10 * 60);
-/// The maximum number of disjoint verified byte ranges that a `CachedFile` remembers.
-const RANGES_MAX: usize = 256;
+/// Gets the bytes of a range in order, in pieces of any size. It returns false once they are
+/// corrupt, at the latest for the last piece.
+pub type Check = Box<dyn FnMut(&[u8]) -> bool>;
+/// Creates the check for one send of a range.
+pub type NewCheck = Arc<dyn Fn() -> Check + Send + Sync>;
 
-/// Decides whether the bytes of a range are still the ones that were verified.
-pub type Check = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
+/// A flag that ends the sends of a file's ranges. The file's owner sets it before a truncation, and
+/// a send sets it if the file is corrupt or unreadable.
+#[derive(Clone, Default)]
+pub struct Revocation(Arc<AtomicBool>);
 
-/// A read-only file of this thread. Its bytes must not change while anyone can send them.
-pub struct CachedFile {
-    shared: Arc<Shared>,
-    /// The byte ranges of the file whose pages were verified. They are sorted, and neither overlap
-    /// nor touch.
-    verified: RefCell<Vec<Range<u64>>>,
-    /// The value of the invalidation counter `Shared::generation` when the ranges in `verified`
-    /// were recorded. They are valid only while the counter keeps this value.
-    generation: Cell<u64>,
-    expires_at: Cell<Nanos>,
-    /// Whether all other reads of the file bypass the page cache. Otherwise they could reload an
-    /// evicted page unnoticed, so nothing counts as verified.
-    is_only_reader: bool,
-}
+impl Revocation {
+    /// Makes all ranges with this flag fail.
+    pub fn revoke(&self) {
+        self.0.store(true, SeqCst);
+    }
 
-struct Shared {
-    file: File,
-    /// An invalidation counter. After an increment, no byte range of the file counts as verified
-    /// any more, including every existing `FileRange`.
-    generation: AtomicU64,
-}
-
-impl Shared {
-    fn outdate(&self) {
-        self.generation.fetch_add(1, SeqCst);
+    /// Whether `revoke` was called.
+    #[must_use]
+    pub fn is_revoked(&self) -> bool {
+        self.0.load(SeqCst)
     }
 }
 
-/// Verified bytes of a file. The range keeps the file open, and can move to another thread.
+/// A read-only file of this thread, in which the kernel reads ahead.
+pub struct CachedFile {
+    file: Arc<File>,
+    loan: RefCell<Weak<Loan>>,
+    /// Whether writes to the file bypass the page cache. Otherwise a truncation changes pages that
+    /// a socket may reference, so the file lends no ranges.
+    has_direct_writes: bool,
+}
+
+/// Keeps a file open for all of its ranges, which therefore need only one permit.
+struct Loan {
+    file: Arc<File>,
+    _permit: Arc<()>,
+}
+
+/// Bytes of a file that are not read yet. The range keeps the file open, holds no memory, and can
+/// move to another thread.
 #[derive(Clone)]
 pub struct FileRange {
-    shared: Arc<Shared>,
-    generation: u64,
+    loan: Arc<Loan>,
+    revocation: Revocation,
     positions: Range<u64>,
-    check: Check,
+    new_check: Option<NewCheck>,
 }
 
 /// The size of the pages of the page cache.
@@ -73,40 +70,15 @@ pub fn page_bytes() -> u64 {
     with_simulation(|_| 4096).unwrap_or_else(|| unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as u64)
 }
 
-fn whole_pages(range: &Range<u64>) -> Range<u64> {
-    let page = page_bytes();
-    range.start / page * page..range.end.next_multiple_of(page)
-}
-
-/// Whether all pages of a range are in the page cache. The mapping is never accessed, so it neither
-/// faults nor counts as resident memory. A failure counts as not resident.
-fn is_resident(fd: RawFd, range: &Range<u64>) -> bool {
-    const PAGES_AT_ONCE: usize = 512;
-    let pages = whole_pages(range);
-    if let Some(is_resident) = with_simulation(|simulation| simulation.is_resident(fd, &pages)) {
-        return is_resident;
+fn evict(file: &File, range: &Range<u64>) {
+    // The kernel keeps a folio that the range covers only in part.
+    let folio = HUGE_PAGE_BYTES as u64;
+    let (start, end) = (range.start / folio * folio, range.end.next_multiple_of(folio));
+    let (at, len) = (start as libc::off_t, (end - start) as libc::off_t);
+    if file.descriptor().is_some() {
+        // SAFETY: the descriptor is open, and the call takes only numbers.
+        unsafe { libc::posix_fadvise(file.raw_fd(), at, len, libc::POSIX_FADV_DONTNEED) };
     }
-    if filter_kills_mincore() {
-        return false;
-    }
-    let (bytes, page) = ((pages.end - pages.start) as usize, page_bytes() as usize);
-    let (null, offset) = (std::ptr::null_mut(), pages.start as libc::off_t);
-    // SAFETY: this asks for a new mapping anywhere.
-    let start = unsafe { libc::mmap(null, bytes, libc::PROT_NONE, libc::MAP_SHARED, fd, offset) };
-    if start == libc::MAP_FAILED {
-        return false;
-    }
-    let mut states = [0u8; PAGES_AT_ONCE];
-    let is_resident = (0..bytes).step_by(PAGES_AT_ONCE * page).all(|at| {
-        let states = &mut states[..((bytes - at) / page).min(PAGES_AT_ONCE)];
-        // SAFETY: the pages are within the mapping, and `states` has one byte for each.
-        let result =
-            unsafe { libc::mincore(start.byte_add(at), states.len() * page, states.as_mut_ptr()) };
-        result == 0 && states.iter().all(|state| state & 1 == 1)
-    });
-    // SAFETY: this is the mapping that was created above.
-    unsafe { libc::munmap(start, bytes) };
-    is_resident
 }
 
 impl CachedFile {
@@ -116,90 +88,38 @@ impl CachedFile {
     /// As open(2).
     pub fn open(path: &Path, others_are_direct: bool) -> io::Result<Self> {
         let direct = OpenOptions { direct: true, ..OpenOptions::default() };
-        let is_only_reader = others_are_direct && File::open(path, direct)?.is_direct();
-        let file = File::open(path, OpenOptions::default())?;
-        if file.descriptor().is_some() {
-            // SAFETY: the descriptor is open, and the call takes only numbers.
-            unsafe { libc::posix_fadvise(file.raw_fd(), 0, 0, libc::POSIX_FADV_RANDOM) };
-        }
-        let shared = Arc::new(Shared { file, generation: AtomicU64::new(0) });
-        let (verified, generation, expires_at) = Default::default();
-        Ok(Self { shared, verified, generation, expires_at, is_only_reader })
+        let has_direct_writes = others_are_direct && File::open(path, direct)?.is_direct();
+        let file = Arc::new(File::open(path, OpenOptions::default())?);
+        Ok(Self { file, loan: RefCell::default(), has_direct_writes })
     }
 
-    /// Reads through the page cache, as [`File::read_at`] does. If a verified page of the range was
-    /// evicted, all verifications of the file are invalidated first, because the read reloads that
-    /// page.
-    pub async fn read_at(
-        &self,
-        into: ChunkWriter,
-        position: u64,
-        len: usize,
-    ) -> (io::Result<usize>, ChunkWriter) {
-        let pages = whole_pages(&(position..position + len as u64));
-        let is_evicted = |verified: &Range<u64>| {
-            let overlap = verified.start.max(pages.start)..verified.end.min(pages.end);
-            !overlap.is_empty() && !is_resident(self.shared.file.raw_fd(), &overlap)
-        };
-        if self.verified.borrow().iter().any(is_evicted) {
-            self.verified.borrow_mut().clear();
-            self.shared.outdate();
-        }
-        self.shared.file.read_at(into, position, len).await
+    /// The file, for reads into memory.
+    #[must_use]
+    pub fn file(&self) -> &File {
+        &self.file
     }
 
     /// Evicts a range from the page cache, so that the next read takes it from the disk.
     pub fn evict(&self, range: &Range<u64>) {
-        let (fd, pages) = (self.shared.file.raw_fd(), whole_pages(range));
-        let (at, len) = (pages.start as libc::off_t, (pages.end - pages.start) as libc::off_t);
-        if with_simulation(|simulation| simulation.evict(fd, pages)).is_none() {
-            // SAFETY: the descriptor is open, and the call takes only numbers.
-            unsafe { libc::posix_fadvise(fd, at, len, libc::POSIX_FADV_DONTNEED) };
-        }
+        evict(&self.file, range);
     }
 
-    /// Records that the caller has just read and verified these bytes.
-    pub fn mark_verified(&self, mut range: Range<u64>) {
-        assert!(!range.is_empty(), "a verified range has bytes");
-        if !self.is_only_reader {
-            return;
-        }
-        if !self.is_current() || self.verified.borrow().len() >= RANGES_MAX {
-            self.verified.borrow_mut().clear();
-            self.generation.set(self.shared.generation.fetch_add(1, SeqCst) + 1);
-            self.expires_at.set(clock::now() + VERIFIED_FOR);
-        }
-        let mut verified = self.verified.borrow_mut();
-        let first = verified.partition_point(|other| other.end < range.start);
-        let end = verified.partition_point(|other| other.start <= range.end);
-        for other in &verified[first..end] {
-            range = range.start.min(other.start)..range.end.max(other.end);
-        }
-        verified.splice(first..end, [range]);
-    }
-
-    /// Returns the range for a send, if it was verified and has stayed in the page cache.
-    pub fn lend(&self, positions: Range<u64>, check: &Check) -> Option<FileRange> {
-        let covers = |one: &Range<u64>| one.start <= positions.start && positions.end <= one.end;
-        if !self.is_current() || !self.verified.borrow().iter().any(covers) {
+    /// Returns a range for a send, unless the caller must copy the bytes. Without `new_check`, the
+    /// send verifies nothing. `permit` is called if no other range keeps the file open.
+    pub fn lend(
+        &self,
+        positions: Range<u64>,
+        new_check: Option<NewCheck>,
+        revocation: &Revocation,
+        permit: impl FnOnce() -> Option<Arc<()>>,
+    ) -> Option<FileRange> {
+        if !self.has_direct_writes || revocation.is_revoked() {
             return None;
         }
-        let (shared, check) = (Arc::clone(&self.shared), Arc::clone(check));
-        let generation = self.generation.get();
-        Some(FileRange { shared, generation, positions, check }).filter(FileRange::is_verified)
-    }
-
-    fn is_current(&self) -> bool {
-        clock::now() < self.expires_at.get()
-            && self.shared.generation.load(SeqCst) == self.generation.get()
-    }
-}
-
-impl Drop for CachedFile {
-    /// Invalidates the verification of the ranges that are still to be sent, because a later read
-    /// through another descriptor could reload their pages unnoticed.
-    fn drop(&mut self) {
-        self.shared.outdate();
+        let new_loan = || Some(Arc::new(Loan { file: Arc::clone(&self.file), _permit: permit()? }));
+        let loan = self.loan.take().upgrade().or_else(new_loan)?;
+        self.loan.replace(Arc::downgrade(&loan));
+        Some(FileRange { loan, revocation: revocation.clone(), positions, new_check })
     }
 }
 
@@ -211,39 +131,79 @@ impl FileRange {
         (self.positions.end - self.positions.start) as usize
     }
 
-    pub(crate) fn position(&self) -> u64 {
-        self.positions.start
+    /// Whether the file was deleted, so that this range keeps its disk space in use.
+    #[must_use]
+    pub fn is_deleted(&self) -> bool {
+        self.loan.file.is_deleted()
     }
 
-    pub(crate) fn file(&self) -> (RawFd, Option<&Arc<Descriptor>>) {
-        (self.shared.file.raw_fd(), self.shared.file.descriptor())
-    }
-
-    /// Whether the page cache still has the pages that were verified for this range. A reader
-    /// increments the file's invalidation counter (`generation`) before it reloads a page, so that
-    /// counter is compared last.
-    pub(crate) fn is_verified(&self) -> bool {
-        is_resident(self.shared.file.raw_fd(), &self.positions)
-            && self.shared.generation.load(SeqCst) == self.generation
-    }
-
-    /// Reads the bytes into memory, and verifies them again.
+    /// Reads the bytes into memory, and verifies them.
     ///
     /// # Errors
-    /// As preadv(2), or `InvalidData` if the file was truncated or the bytes have changed.
+    /// `InvalidData` if the file was truncated, or is corrupt or unreadable.
     pub async fn read(&self) -> io::Result<SharedBytes> {
-        if !is_resident(self.shared.file.raw_fd(), &self.positions) {
-            self.shared.outdate();
-        }
-        let into = ChunkWriter::with_capacity(self.len());
-        let (read, writer) = self.shared.file.read_at(into, self.position(), self.len()).await;
-        if read? != self.len() || !(self.check)(writer.bytes()) {
-            return Err(changed());
-        }
-        Ok(writer.share(0..self.len()))
+        RangeCursor::new(self).read(self.len()).await
     }
 }
 
-pub(crate) fn changed() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "the file changed before its bytes were sent")
+/// One pass over a range. The bytes before `position` have passed the check, and may be sent.
+pub(crate) struct RangeCursor<'a> {
+    range: &'a FileRange,
+    pub(crate) position: u64,
+    check: Option<Check>,
+}
+
+impl<'a> RangeCursor<'a> {
+    pub(crate) fn new(range: &'a FileRange) -> Self {
+        let check = range.new_check.as_ref().map(|new_check| new_check());
+        Self { range, position: range.positions.start, check }
+    }
+
+    pub(crate) fn file(&self) -> &'a File {
+        &self.range.loan.file
+    }
+
+    pub(crate) fn remaining_bytes(&self) -> usize {
+        (self.range.positions.end - self.position) as usize
+    }
+
+    pub(crate) fn verifies(&self) -> bool {
+        self.check.is_some()
+    }
+
+    /// Fails if the range is revoked. A sender calls this after it has taken bytes from the file,
+    /// so those that it sends precede any truncation.
+    pub(crate) fn check_revocation(&self) -> io::Result<()> {
+        if self.range.revocation.is_revoked() { Err(self.fail()) } else { Ok(()) }
+    }
+
+    /// Verifies the next bytes, and moves past them.
+    pub(crate) fn verify(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.check.as_mut().is_some_and(|check| !check(bytes)) {
+            // The disk may have returned wrong bytes only once.
+            evict(self.file(), &self.range.positions);
+            return Err(self.fail());
+        }
+        self.position += bytes.len() as u64;
+        Ok(())
+    }
+
+    /// Reads and verifies up to `bytes_max` of the next bytes.
+    pub(crate) async fn read(&mut self, bytes_max: usize) -> io::Result<SharedBytes> {
+        let len = bytes_max.min(self.remaining_bytes());
+        let into = ChunkWriter::with_capacity(len);
+        let (read, writer) = self.file().read_at(into, self.position, len).await;
+        if read.ok() != Some(len) {
+            return Err(self.fail());
+        }
+        self.check_revocation()?;
+        self.verify(writer.bytes())?;
+        Ok(writer.share(0..len))
+    }
+
+    /// Revokes the file's ranges, so that its owner's next read copies the bytes and finds the cause.
+    fn fail(&self) -> io::Error {
+        self.range.revocation.revoke();
+        io::Error::new(io::ErrorKind::InvalidData, "the file is truncated, corrupt or unreadable")
+    }
 }

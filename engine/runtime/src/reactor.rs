@@ -88,10 +88,6 @@ impl Runtime {
     /// # Errors
     /// The back end cannot be set up. The error message includes the remedy.
     pub fn new(io: Io) -> Result<Self, RuntimeError> {
-        if !matches!(io, Io::Simulated(_)) {
-            // This seccomp check forks, which is cheap only before the process fills its caches.
-            crate::uring_denial::filter_kills_mincore();
-        }
         let backend = match io {
             Io::Host => {
                 return match Self::new(io_backend::selected().into()) {

@@ -5,13 +5,12 @@
 #![allow(unsafe_code)]
 
 use crate::buffer::SharedBytes;
-use crate::descriptor::{Descriptor, Pipe};
+use crate::descriptor::Descriptor;
 use crate::op::{Op, result_of};
-use crate::page_cache::{FileRange, changed};
 use crate::receive_buffer::ReceiveBuffer;
 use crate::sockaddr::write_sockaddr;
 use crate::submit::{Submitted, cancel, submit_on};
-use crate::thread_core::{with_core, with_simulation};
+use crate::thread_core::with_simulation;
 use std::cell::Cell;
 use std::io;
 use std::net::{SocketAddr, SocketAddrV4, SocketAddrV6};
@@ -298,73 +297,17 @@ impl Socket {
         Ok(())
     }
 
-    /// Sends a range from the page cache without copying it. What has left the page cache is read
-    /// and verified again.
-    ///
-    /// # Errors
-    /// As `send` and [`FileRange::read`]. A part of the range may have been sent.
-    pub async fn send_file(&self, range: &FileRange) -> io::Result<()> {
-        let sent = match self.is_simulated {
-            true => self.splice_simulated(range).await?,
-            false => self.splice(range).await?,
-        };
-        if sent < range.len() {
-            self.send(&mut vec![range.read().await?.slice(sent..range.len())]).await?;
-        }
-        Ok(())
-    }
-
-    /// Sends as much of a range as is possible without a copy, and returns the number of bytes.
-    async fn splice(&self, range: &FileRange) -> io::Result<usize> {
-        let Some(mut pipe) = with_core(|core| core.pipes.take()) else { return Ok(0) };
-        let ((fd, file), mut sent) = (range.file(), 0);
-        while sent < range.len() && range.is_verified() {
-            let (position, len) = (range.position() + sent as u64, range.len() - sent);
-            let (result, op) = submit_on(file, Op::Splice { fd, into: pipe, position, len }).await;
-            let Op::Splice { into, .. } = op else {
-                unreachable!("a completion returns its operation")
-            };
-            pipe = into;
-            // Some file systems cannot splice. For other errors, the fallback read reports the
-            // cause.
-            let Ok(filled @ 1..) = result_of(result) else { break };
-            self.drain(&pipe, filled).await?;
-            sent += filled;
-        }
-        with_core(|core| {
-            core.pipes.give_back(pipe);
-            core.backend.borrow().counters().inspect(|all| all.spliced_bytes.add(sent as u64));
-        });
-        Ok(sent)
-    }
-
-    async fn drain(&self, pipe: &Pipe, mut bytes: usize) -> io::Result<()> {
+    /// Waits until the socket takes more bytes. The wait counts as a pending send.
+    pub(crate) async fn until_writable(&self) -> io::Result<()> {
         self.sends.set(self.sends.get() + 1);
-        loop {
-            bytes -= pipe.drain_into(self.fd, bytes)?;
-            if bytes == 0 {
-                return Ok(());
-            }
-            self.is_sending.set(true);
-            let (result, _) = self.submit(Op::Writable { fd: self.fd }).await;
-            self.is_sending.set(false);
-            result_of(result)?;
-        }
+        self.is_sending.set(true);
+        let (result, _) = self.submit(Op::Writable { fd: self.fd }).await;
+        self.is_sending.set(false);
+        result_of(result).map(drop)
     }
 
-    /// Like a real pipe, the simulated pipe takes the contents of the page cache without verifying
-    /// them again.
-    async fn splice_simulated(&self, range: &FileRange) -> io::Result<usize> {
-        let mut sent = 0;
-        while sent < range.len() && range.is_verified() {
-            let (position, len) = (range.position() + sent as u64, range.len() - sent);
-            let bytes =
-                with_simulation(|simulation| simulation.splice(range.file().0, position, len));
-            let bytes = bytes.filter(|bytes| !bytes.is_empty()).ok_or_else(changed)?;
-            self.send(&mut vec![SharedBytes::copy_of(&bytes)]).await?;
-            sent += bytes.len();
-        }
-        Ok(sent)
+    pub(crate) fn raw_fd(&self) -> RawFd {
+        self.fd
     }
 
     /// Shuts down both directions: a pending receive returns 0, and a pending send fails.

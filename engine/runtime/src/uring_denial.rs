@@ -92,18 +92,6 @@ pub(crate) fn filter_breaks_rings() -> bool {
     has_seccomp_filter() && *BREAKS.get_or_init(|| fails_in_child(ring_cannot_be_entered))
 }
 
-/// Whether a seccomp filter would kill this process for calling mincore(2), which is not in
-/// systemd's `@system-service`.
-pub(crate) fn filter_kills_mincore() -> bool {
-    static KILLS: OnceLock<bool> = OnceLock::new();
-    let call = || {
-        // SAFETY: the range is empty, so nothing is written.
-        unsafe { libc::mincore(std::ptr::null_mut(), 0, std::ptr::null_mut()) };
-        false
-    };
-    has_seccomp_filter() && *KILLS.get_or_init(|| fails_in_child(call))
-}
-
 fn ring_cannot_be_entered() -> bool {
     // The size of `struct io_uring_params`.
     let mut params = [0u64; 15];

@@ -24,7 +24,7 @@ pub use log::compact::{CleanedBatches, Cleaning, CompactionDone, CompactionPlan,
 pub use log::handover::LogHandover;
 pub use log::key_map::KeyMap;
 pub use log::left_tails::LeftTails;
-pub use log::log::{Flushed, Log, Read, TimestampOffset};
+pub use log::log::{Flushed, Log, Read, ReadEnd, TimestampOffset};
 pub use log::moving::Copied;
 pub use log::open::Recovered;
 pub use log::refill::Refilled;
@@ -32,4 +32,4 @@ pub use log::scrub::{Scrub, ScrubStep};
 pub use log::tail_cache::TailCache;
 pub use log::timestamps::find_in_batch;
 pub use log::verifier::Corruption;
-pub use log::zero_copy::{FetchRead, FileRecords};
+pub use log::zero_copy::{Delivery, FetchBounds, FetchRead, FileRecords};

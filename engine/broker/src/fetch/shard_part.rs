@@ -2,7 +2,7 @@
 
 use crate::fetch::allowance::{Allowance, fair_limit};
 use crate::fetch::linger::Tail;
-use crate::network::fetch_memory::{FetchMemory, HeldFetch};
+use crate::network::fetch_memory::{FetchMemory, Fetcher, HeldFetch};
 use model::limits::BATCH_HEADER_BYTES;
 use model::record_batch::stored_prefix;
 use model::{BatchBuilder, Offset, RecordBatch};
@@ -23,6 +23,8 @@ pub(crate) struct ShardPart {
     pub(crate) aborted: Vec<AbortedTransaction>,
     pub(crate) pieces: Vec<SharedBytes>,
     pub(crate) bytes: usize,
+    /// The part of `bytes` that is in ranges of files.
+    pub(super) file_bytes: usize,
     pub(crate) failed: bool,
     /// Set if the response must not wait for `min_bytes`, for example because a follower needs a
     /// new high watermark.
@@ -116,13 +118,18 @@ impl ShardPart {
         self.aborted.clear();
         self.pieces.clear();
         (self.bytes, self.failed, self.respond_now) = (0, false, false);
-        self.demand = 0;
+        (self.demand, self.file_bytes) = (0, 0);
         self.held.iter().for_each(|held| held.set(0));
     }
 
     /// Counts `bytes` against the broker's budget until this part is cleared.
-    pub(crate) fn hold(&mut self, memory: &Arc<FetchMemory>, bytes: usize) {
-        self.held.get_or_insert_with(|| memory.hold()).set(bytes);
+    pub(crate) fn hold(&mut self, memory: &Arc<FetchMemory>, fetcher: Fetcher, bytes: usize) {
+        self.held.get_or_insert_with(|| memory.hold()).set_for(fetcher, bytes);
+    }
+
+    /// The bytes of this shard's records that are in memory.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes - self.file_bytes
     }
 
     /// The fetch results that the shard with this number has returned, if any.
@@ -156,12 +163,15 @@ impl ShardPart {
     }
 
     /// Drops the batch that was just read if it exceeds `bytes_max`. Only the first partition with
-    /// records may exceed the limit, so that the client makes progress (KIP-74).
-    pub(crate) fn keep_within(&mut self, first_piece: usize, bytes_max: usize) {
+    /// records may exceed the limit, so that the client makes progress (KIP-74). Returns whether
+    /// the records stay.
+    pub(crate) fn keep_within(&mut self, first_piece: usize, bytes_max: usize) -> bool {
         let read: usize = self.pieces[first_piece..].iter().map(|piece| piece.len()).sum();
-        if self.bytes > 0 && read > bytes_max {
+        let fits = self.bytes == 0 || read <= bytes_max;
+        if !fits {
             self.pieces.truncate(first_piece);
         }
+        fits
     }
 
     /// Drops the last batch that was just read if `bytes_max` has truncated it, because the
@@ -190,15 +200,16 @@ impl ShardPart {
 
     /// If the records start with an empty batch that covers a gap in the offsets, and the
     /// follower's log ends inside that gap, rewrites the batch to start at `from`. Kafka's
-    /// followers reject a batch that starts below their log end offset.
-    pub(crate) fn shorten_gap(&mut self, first_piece: usize, from: Offset) {
+    /// followers reject a batch that starts below their log end offset. That drops the later
+    /// batches. Returns whether the records stay as they are.
+    pub(crate) fn shorten_gap(&mut self, first_piece: usize, from: Offset) -> bool {
         let mut head = [0; BATCH_HEADER_BYTES];
         let read = self.pieces[first_piece..].iter().flat_map(|piece| piece.iter());
         head.iter_mut().zip(read).for_each(|(place, byte)| *place = *byte);
         // Only a batch without records parses from its header alone.
-        let Ok((gap, _)) = RecordBatch::split_first(&head) else { return };
+        let Ok((gap, _)) = RecordBatch::split_first(&head) else { return true };
         if gap.base_offset() >= from || gap.last_offset() < from || gap.producer().is_some() {
-            return;
+            return true;
         }
         let mut builder = BatchBuilder::default();
         let rest = builder.gap(gap.last_offset().since(from) as i32 + 1);
@@ -206,6 +217,7 @@ impl ShardPart {
         let prefix = stored_prefix(rest, from, gap.leader_epoch());
         self.pieces.truncate(first_piece);
         self.pieces.push(SharedBytes::copy_of(&[&prefix, &rest.bytes()[prefix.len()..]].concat()));
+        false
     }
 
     /// Adds another shard's fetch results. Returns that shard's previous results, for the reuse of
@@ -254,15 +266,19 @@ impl ShardPart {
     }
 
     /// Adds the aborted transactions that overlap the records of the partition result that was
-    /// added last.
-    pub(crate) fn collect_aborted(&mut self, producers: &Producers) {
+    /// added last. If their `offsets` are known, no batch is visited.
+    pub(crate) fn collect_aborted(
+        &mut self,
+        producers: &Producers,
+        offsets: Option<(Offset, Offset)>,
+    ) {
         if producers.none_aborted() {
             return;
         }
         let entry = self.entries.last_mut().expect("the caller has pushed an entry");
         let records = &self.pieces[entry.pieces.0 as usize..entry.pieces.1 as usize];
         let in_file = entry.file.as_ref().map(|file| (file.offsets.start, file.offsets.end));
-        let Some((from, to)) = in_file.or_else(|| span_of(records)) else { return };
+        let Some((from, to)) = offsets.or(in_file).or_else(|| span_of(records)) else { return };
         self.aborted.extend(producers.aborted(from, to).map(|aborted| AbortedTransaction {
             producer_id: aborted.producer.0,
             first_offset: aborted.first.0,
@@ -313,6 +329,7 @@ impl ShardPart {
         assert_eq!(entry.result.records_bytes, 0, "records come from memory or from a file");
         entry.result.records_bytes = file.range.len();
         self.bytes += file.range.len();
+        self.file_bytes += file.range.len();
         entry.file = Some(Box::new(file));
     }
 }

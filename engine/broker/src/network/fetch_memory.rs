@@ -1,48 +1,70 @@
 //! The memory of fetch responses, from the read of their records until they are sent.
 //!
 //! All shards share one budget. No fetch waits for it: responses get smaller as it fills, so that
-//! clients that do not read cannot stop those that do.
+//! clients that do not read cannot stop those that do. Ranges of files hold no memory, and do not
+//! count. Followers have a share that consumers cannot take.
 
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use wire::fetch::FetchRequest;
 
 /// A fetch may read this much even if the budget is used up, so that every client makes progress.
 const AVAILABLE_BYTES_MIN: usize = 64 * 1024;
+
+/// The kind of client for which a fetch holds memory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fetcher {
+    Consumer,
+    Follower,
+}
+
+impl Fetcher {
+    pub(crate) fn of(fetch: &FetchRequest<'_>) -> Self {
+        if fetch.replica_id < 0 { Self::Consumer } else { Self::Follower }
+    }
+}
 
 /// The broker-wide memory budget for fetch responses. Shards that read at the same moment can
 /// exceed it by what they read.
 pub(crate) struct FetchMemory {
     bytes_max: usize,
-    held: AtomicUsize,
+    /// The bytes that each kind of `Fetcher` holds.
+    held: [AtomicUsize; 2],
 }
 
 /// A part of the budget, which is released on drop. It can move to another shard.
 pub(crate) struct HeldFetch {
     memory: Arc<FetchMemory>,
+    fetcher: Cell<Fetcher>,
     bytes: Cell<usize>,
 }
 
 impl FetchMemory {
     pub(crate) fn new(bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { bytes_max, held: AtomicUsize::new(0) })
+        Arc::new(Self { bytes_max, held: Default::default() })
     }
 
     /// The number of bytes that one fetch may read now, which is half of the unused budget.
-    pub(crate) fn available(&self) -> usize {
-        (self.bytes_max.saturating_sub(self.held.load(Relaxed)) / 2).max(AVAILABLE_BYTES_MIN)
+    pub(crate) fn available(&self, fetcher: Fetcher) -> usize {
+        let [mut consumers, followers] = self.held.each_ref().map(|held| held.load(Relaxed));
+        if fetcher == Fetcher::Follower {
+            consumers = consumers.min(self.bytes_max / 4 * 3);
+        }
+        (self.bytes_max.saturating_sub(consumers + followers) / 2).max(AVAILABLE_BYTES_MIN)
     }
 
-    /// Reserves `wanted` bytes, or as many as are available.
+    /// Reserves `wanted` bytes for a consumer, or as many as are available.
     pub(crate) fn grant(self: &Arc<Self>, wanted: usize) -> HeldFetch {
         let granted = self.hold();
-        granted.set(wanted.min(self.available()));
+        granted.set(wanted.min(self.available(Fetcher::Consumer)));
         granted
     }
 
-    /// Returns an empty reservation of fetch memory, whose size can be set later.
+    /// Returns an empty reservation for a consumer, whose size can be set later.
     pub(crate) fn hold(self: &Arc<Self>) -> HeldFetch {
-        HeldFetch { memory: Arc::clone(self), bytes: Cell::new(0) }
+        let fetcher = Cell::new(Fetcher::Consumer);
+        HeldFetch { memory: Arc::clone(self), fetcher, bytes: Cell::new(0) }
     }
 }
 
@@ -51,11 +73,27 @@ impl HeldFetch {
         self.bytes.get()
     }
 
+    /// Whether other clients hold more than a quarter of the budget, which shrinks fetches of the
+    /// default size.
+    pub(crate) fn is_contended(&self) -> bool {
+        let held: usize = self.memory.held.iter().map(|held| held.load(Relaxed)).sum();
+        held.saturating_sub(self.bytes()) > self.memory.bytes_max / 4
+    }
+
+    /// Sets the size, and counts it and later sizes for `fetcher`.
+    pub(crate) fn set_for(&self, fetcher: Fetcher, bytes: usize) {
+        if self.fetcher.get() != fetcher {
+            self.set(0);
+            self.fetcher.set(fetcher);
+        }
+        self.set(bytes);
+    }
+
     pub(crate) fn set(&self, bytes: usize) {
         // An unchanged amount does not write to the cache line that all shards read.
         let change = bytes.wrapping_sub(self.bytes.replace(bytes));
         if change != 0 {
-            self.memory.held.fetch_add(change, Relaxed);
+            self.memory.held[self.fetcher.get() as usize].fetch_add(change, Relaxed);
         }
     }
 }
@@ -78,6 +116,17 @@ mod tests {
         assert_eq!(kib, [512, 256, 128, 64, 64, 64]);
         drop(held);
         assert_eq!(memory.grant(1000).bytes(), 1000);
-        assert_eq!(memory.held.load(Relaxed), 0);
+        assert_eq!(memory.available(Fetcher::Consumer), 1 << 19);
+    }
+
+    #[test]
+    fn followers_keep_their_share_when_consumers_hold_the_whole_budget() {
+        let memory = FetchMemory::new(128 << 20);
+        let (consumers, follower) = (memory.hold(), memory.hold());
+        consumers.set(200 << 20);
+        assert_eq!(memory.available(Fetcher::Consumer), AVAILABLE_BYTES_MIN);
+        assert_eq!(memory.available(Fetcher::Follower), 16 << 20);
+        follower.set_for(Fetcher::Follower, 16 << 20);
+        assert_eq!(memory.available(Fetcher::Follower), 8 << 20);
     }
 }

@@ -118,7 +118,7 @@ impl Drop for Workers {
 impl State {
     fn queue_for(&mut self, device: u64, call: &FileCall) -> &mut Queue {
         let class = match call {
-            FileCall::Read { .. } => Class::Read,
+            FileCall::Read { .. } | FileCall::Splice { .. } => Class::Read,
             FileCall::Write { .. } => Class::Write,
             _ => Class::SyncOrMetadata,
         };

@@ -17,7 +17,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::io;
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -314,9 +313,6 @@ impl SimulatedBackend {
             Op::Read { into, position, len_max, .. } => {
                 let len = into.remaining().min(*len_max);
                 let bytes = self.read(state, node, *position, len);
-                if state.buffered.contains(&fd) {
-                    state.nodes[node].load(*position..*position + bytes.len() as u64);
-                }
                 // Only copy the bytes here. The completion marks them as filled in the buffer.
                 let (start, _) = into.spare(len);
                 copy_to(&bytes, start);
@@ -506,42 +502,13 @@ impl SimulatedBackend {
             None => return Err(not_found()),
         };
         state.open.push((node, path.into()));
-        let fd = state.open.len() as i32 - 1;
-        match options.direct || options.write {
-            true => state.buffered.remove(&fd),
-            false => state.buffered.insert(fd),
-        };
-        Ok(fd)
+        Ok(state.open.len() as i32 - 1)
     }
 
-    /// Whether whole pages are in the page cache, which sometimes evicts one of them first.
-    pub(crate) fn is_resident(&mut self, fd: i32, pages: &Range<u64>) -> bool {
-        let mut state = self.disk.state.borrow_mut();
-        let node = state.open[fd as usize].0;
-        if state.evictions > 0 && self.random.one_in(state.evictions) {
-            let position = pages.start + self.random.below(pages.end - pages.start);
-            state.nodes[node].evict(position..position + 1);
-        }
-        state.nodes[node].is_resident(pages)
-    }
-
-    pub(crate) fn evict(&mut self, fd: i32, pages: Range<u64>) {
-        let mut state = self.disk.state.borrow_mut();
-        let node = state.open[fd as usize].0;
-        state.nodes[node].evict(pages);
-    }
-
-    /// The bytes that one splice puts into a pipe, which sometimes takes only some of them.
-    pub(crate) fn splice(&mut self, fd: i32, position: u64, mut len: usize) -> Vec<u8> {
-        if self.random.one_in(4) {
-            len = 1 + self.random.below(len as u64) as usize;
-        }
-        let mut state = self.disk.state.borrow_mut();
-        let node = state.open[fd as usize].0;
-        let bytes = state.nodes[node].read(position, len);
-        state.record("splice", &[node as u64, position, bytes.len() as u64], &[]);
-        state.spliced_bytes += bytes.len() as u64;
-        bytes
+    pub(crate) fn is_deleted(&self, fd: i32) -> bool {
+        let state = self.disk.state.borrow();
+        let file = Entry::File(state.open[fd as usize].0);
+        !state.names.values().any(|entry| *entry == file)
     }
 
     pub(crate) fn set_len(&mut self, fd: i32, len: u64) -> io::Result<()> {

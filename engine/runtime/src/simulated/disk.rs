@@ -12,7 +12,7 @@ use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
-use std::ops::{Bound, Range};
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -125,11 +125,6 @@ pub(super) struct DiskState {
     /// only one entry changes.
     pub(super) renamed: Vec<(PathBuf, PathBuf)>,
     pub(super) open: Vec<(usize, Rc<Path>)>,
-    /// The descriptors whose reads fill the page cache.
-    pub(super) buffered: BTreeSet<i32>,
-    /// One in this many page cache checks evicts a page; 0 disables evictions.
-    pub(super) evictions: u64,
-    pub(super) spliced_bytes: u64,
     pub(super) next_write: u64,
     /// The writes in flight, as inode and write number.
     pub(super) in_flight: BTreeSet<(usize, u64)>,
@@ -219,27 +214,9 @@ pub(super) struct Inode {
     pub(super) completed: BTreeSet<u64>,
     pub(super) durable_len: u64,
     pub(super) len: u64,
-    /// The pages in the page cache. A change evicts its pages, so they equal the file's bytes.
-    resident: BTreeSet<u64>,
-}
-
-fn pages_of(bytes: &Range<u64>) -> Range<u64> {
-    bytes.start / BLOCK_BYTES..bytes.end.div_ceil(BLOCK_BYTES)
 }
 
 impl Inode {
-    pub(super) fn load(&mut self, bytes: Range<u64>) {
-        self.resident.extend(pages_of(&bytes));
-    }
-
-    pub(super) fn evict(&mut self, bytes: Range<u64>) {
-        self.resident.extract_if(pages_of(&bytes), |_| true).for_each(drop);
-    }
-
-    pub(super) fn is_resident(&self, bytes: &Range<u64>) -> bool {
-        pages_of(bytes).all(|page| self.resident.contains(&page))
-    }
-
     fn sector(&self, index: u64) -> &[u8] {
         let latest = self.pending.get(&index).and_then(|versions| versions.last());
         latest.map_or_else(|| self.durable.get(index), |(_, sector)| sector.bytes())
@@ -254,7 +231,6 @@ impl Inode {
 
     pub(super) fn write(&mut self, number: u64, position: u64, bytes: &[u8], durable: bool) {
         let end = position + bytes.len() as u64;
-        self.evict(position..end);
         let first = position / SECTOR_BYTES as u64;
         for index in first..end.div_ceil(SECTOR_BYTES as u64) {
             let start = index * SECTOR_BYTES as u64;
@@ -321,7 +297,6 @@ impl Inode {
 
     pub(super) fn set_len(&mut self, number: u64, len: u64) {
         if len < self.len {
-            self.evict(len..self.len);
             // Most of the truncated range was preallocated and never written, so it needs no
             // zeroing.
             let written = self.pending.last_key_value().map_or(0, |(index, _)| index + 1);
@@ -348,7 +323,6 @@ impl Inode {
             }
         }
         self.completed.clear();
-        self.resident.clear();
         if random.one_in(2) {
             self.durable_len = self.len;
         }
@@ -591,17 +565,6 @@ impl Disk {
         let mut state = self.state.borrow_mut();
         state.lying_reads = one_in;
         state.lies
-    }
-
-    /// Makes one in `one_in` page cache checks evict a page first; 0 disables this.
-    pub fn set_evictions(&self, one_in: u64) {
-        self.state.borrow_mut().evictions = one_in;
-    }
-
-    /// The bytes that were sent from the page cache so far.
-    #[must_use]
-    pub fn spliced_bytes(&self) -> u64 {
-        self.state.borrow().spliced_bytes
     }
 
     /// A hash of the disk operations so far. Two simulation runs with the same sequence of

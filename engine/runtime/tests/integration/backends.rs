@@ -3,7 +3,7 @@
 
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::file::{File, OpenOptions};
-use runtime::page_cache::{CachedFile, Check, FileRange};
+use runtime::page_cache::{CachedFile, FileRange, NewCheck, Revocation};
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use runtime::socket::{Listener, Socket, was_interrupted};
 use runtime::{Io, Runtime, both, clock, fs, io_counters, timer};
@@ -44,7 +44,8 @@ mod io_uring {
         a_send_stays_in_flight_until_the_peer_has_read_it,
         a_refused_connection_is_an_error_and_a_dropped_listener_frees_its_port,
         a_dropped_write_never_lands_in_the_file_that_reuses_its_descriptor,
-        verified_file_range_is_sent_zero_copy_and_is_reread_once_its_verification_is_invalid,
+        file_range_is_sent_whole_and_without_reads_to_a_peer_that_stalls,
+        every_send_of_a_range_verifies_the_pages_that_it_sends,
         a_send_of_a_range_fails_if_the_file_is_truncated_or_the_peer_closes,
     );
 }
@@ -180,18 +181,22 @@ fn a_socket_that_moved_to_another_event_loop_stops_waking_the_first_and_can_move
     assert_eq!(run(&second, receive(&socket)).unwrap(), [b'y'; 100]);
 }
 
-/// A file of 24 MB in the page cache, its bytes, and a range of nearly all of them.
-async fn verified_file(dir: &fs::TemporaryDir) -> (CachedFile, Vec<u8>, FileRange) {
-    let bytes: Vec<u8> = (0..24_000_000u32).map(|n| (n % 251) as u8).collect();
+/// The bytes of nearly all of a file of 24 MB, and their range.
+fn file_range(dir: &fs::TemporaryDir, verifies: bool) -> (Vec<u8>, FileRange) {
+    let bytes = Vec::from_iter(0..251u8).repeat(96_000);
     std::fs::write(dir.path().join("file"), &bytes).unwrap();
     let file = CachedFile::open(&dir.path().join("file"), true).unwrap();
-    let (positions, expected) = (100..23_999_000, bytes[100..23_999_000].to_vec());
-    let copy = expected.clone();
-    let check: Check = std::sync::Arc::new(move |read| read == copy);
-    assert!(file.lend(positions.clone(), &check).is_none(), "it was not verified yet");
-    file.mark_verified(positions.clone());
-    let range = file.lend(positions, &check).unwrap();
-    (file, expected, range)
+    let expected = std::sync::Arc::new(bytes[100..23_999_000].to_vec());
+    let copy = expected.to_vec();
+    let new_check: NewCheck = std::sync::Arc::new(move || {
+        let (expected, mut at) = (expected.clone(), 0);
+        Box::new(move |read| {
+            at += read.len();
+            expected[..at].ends_with(read)
+        })
+    });
+    let (check, permit) = (verifies.then_some(new_check), || Some(Default::default()));
+    (copy, file.lend(100..23_999_000, check, &Revocation::default(), permit).unwrap())
 }
 
 /// Sends a range to a peer that starts to read after `meanwhile`. Returns what the peer got.
@@ -201,6 +206,8 @@ async fn send_late(range: &FileRange, meanwhile: impl FnOnce()) -> (std::io::Res
         while socket.pending_send().is_none() {
             timer::sleep(Duration::from_millis(5)).await;
         }
+        // The send gives up its pipe during this time.
+        timer::sleep(Duration::from_millis(300)).await;
         meanwhile();
         std::thread::spawn(move || {
             let mut received = Vec::new();
@@ -213,17 +220,30 @@ async fn send_late(range: &FileRange, meanwhile: impl FnOnce()) -> (std::io::Res
 }
 
 #[test]
-fn verified_file_range_is_sent_zero_copy_and_is_reread_once_its_verification_is_invalid() {
+fn file_range_is_sent_whole_and_without_reads_to_a_peer_that_stalls() {
     on_backend(async || {
         let dir = fs::TemporaryDir::new(&std::env::temp_dir(), "weir-runtime").unwrap();
-        let (file, expected, range) = verified_file(&dir).await;
-        let (result, received) = send_late(&range, || ()).await;
-        assert!(result.is_ok() && received == expected);
-        let counters = io_counters();
-        assert_eq!((counters.spliced_bytes, counters.read_bytes), (expected.len() as u64, 0));
-        let (result, received) = send_late(&range, || drop(file)).await;
-        assert!(result.is_ok() && received == expected);
-        assert_eq!(io_counters().read_bytes, expected.len() as u64);
+        for verifies in [true, false] {
+            let (expected, range) = file_range(&dir, verifies);
+            let (result, received) = send_late(&range, || ()).await;
+            assert!(result.is_ok() && received == expected);
+        }
+        assert!(io_counters().spliced_bytes > 44_000_000 && io_counters().read_bytes == 0);
+    });
+}
+
+#[test]
+fn every_send_of_a_range_verifies_the_pages_that_it_sends() {
+    on_backend(async || {
+        let dir = fs::TemporaryDir::new(&std::env::temp_dir(), "weir-runtime").unwrap();
+        let (expected, range) = file_range(&dir, true);
+        assert!(send_late(&range, || ()).await.0.is_ok());
+        let file = std::fs::File::options().write(true).open(dir.path().join("file")).unwrap();
+        let corrupt =
+            || std::os::unix::fs::FileExt::write_all_at(&file, &[255], 20_000_000).unwrap();
+        let (result, received) = send_late(&range, corrupt).await;
+        assert_eq!(result.unwrap_err().kind(), std::io::ErrorKind::InvalidData);
+        assert!(expected.starts_with(&received));
     });
 }
 
@@ -231,7 +251,7 @@ fn verified_file_range_is_sent_zero_copy_and_is_reread_once_its_verification_is_
 fn a_send_of_a_range_fails_if_the_file_is_truncated_or_the_peer_closes() {
     on_backend(async || {
         let dir = fs::TemporaryDir::new(&std::env::temp_dir(), "weir-runtime").unwrap();
-        let (_file, expected, range) = verified_file(&dir).await;
+        let (expected, range) = file_range(&dir, true);
         let (socket, peer) = pair().await;
         let close = async {
             timer::sleep(Duration::from_millis(20)).await;

@@ -148,7 +148,7 @@ pub struct LogDir {
     kept_open: RefCell<VecDeque<Weak<dyn Tenant>>>,
     /// The length at which `kept_open` is next purged of dropped logs.
     kept_open_max: Cell<usize>,
-    /// Its reference count is the number of segment file ranges that fetch responses hold for
+    /// Its reference count is the number of segment files that fetch responses hold for
     /// zero-copy sends, plus one.
     loans: Arc<()>,
     loans_max: Cell<usize>,
@@ -332,8 +332,8 @@ impl LogDir {
         while self.files.held() > files && self.close_oldest() {}
     }
 
-    /// Returns a permit for a fetch response to hold a range of a segment file, or `None` at the
-    /// limit. The range keeps the file open after its log has closed it, so consumers that do not
+    /// Returns a permit for fetch responses to hold ranges of one more segment, or `None` at the
+    /// limit. A range keeps the file open after its log has closed it, so consumers that do not
     /// read could otherwise use up the file descriptors.
     pub(crate) fn loan(&self) -> Option<Arc<()>> {
         (Arc::strong_count(&self.loans) <= self.loans_max.get()).then(|| Arc::clone(&self.loans))

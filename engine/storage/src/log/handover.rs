@@ -11,6 +11,7 @@ use crate::log::log::Log;
 use crate::log::segment::LogSegment;
 use crate::log::segment_files::Compacted;
 use model::{LogSettings, Offset, TopicPartition};
+use runtime::page_cache::Revocation;
 use std::rc::Rc;
 
 /// The state of a log while it moves from one shard to another. It holds neither open files nor
@@ -43,6 +44,7 @@ struct ClosedSegment {
     index_length: Option<u32>,
     damaged_at: Option<u32>,
     page_cache_end: u32,
+    sends: Revocation,
     max_timestamp: Option<i64>,
 }
 
@@ -63,6 +65,7 @@ impl ClosedSegment {
             index_length: segment.index_length,
             damaged_at: segment.corrupt_at,
             page_cache_end: segment.page_cache_end,
+            sends: segment.sends.clone(),
             max_timestamp: segment.max_timestamp,
         }
     }
@@ -76,6 +79,7 @@ impl ClosedSegment {
             file: None,
             cached_file: None,
             page_cache_end: self.page_cache_end,
+            sends: self.sends,
             allocated: self.allocated,
             index: self.index,
             slabs: Default::default(),

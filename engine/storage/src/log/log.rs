@@ -59,6 +59,16 @@ pub enum Read {
     Miss,
 }
 
+/// How far a read has come.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadEnd {
+    /// The number of bytes that were read. The last batch may be partial.
+    pub bytes: usize,
+    /// The read has returned all requested records below this offset. Unless this is the requested
+    /// end, the log has more.
+    pub end: Offset,
+}
+
 /// The result of a search by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampOffset {
@@ -710,21 +720,33 @@ impl Log {
         below: Offset,
         out: &mut Vec<SharedBytes>,
     ) -> Read {
+        self.read_tail(offset, bytes_max, below, out).map_or(Read::Miss, |it| Read::Bytes(it.bytes))
+    }
+
+    /// Reads as `read_cached` does, and also returns the offset at which the read ended. Returns
+    /// `None` if the batch is not cached.
+    pub fn read_tail(
+        &self,
+        offset: Offset,
+        bytes_max: usize,
+        below: Offset,
+        out: &mut Vec<SharedBytes>,
+    ) -> Option<ReadEnd> {
         let state = self.state.borrow();
         assert!(below <= state.safe().offset, "only written records are read");
         if offset >= below {
-            return Read::Bytes(0);
+            return Some(ReadEnd { bytes: 0, end: offset });
         }
         let index = state.segment_of(offset);
-        let Some((start, first_bytes)) = state.locate_cached(index, offset) else {
-            return Read::Miss;
-        };
-        let Some(end) = state.end_cached(index, below) else { return Read::Miss };
+        let (start, first_bytes) = state.locate_cached(index, offset)?;
+        let end = state.end_cached(index, below)?;
         assert!(start <= end, "the range starts at or before its end");
         let wanted = bytes_max.max(first_bytes as usize).min((end - start) as usize);
         let segment = &state.segments[index];
         segment.share_cached(start, start + wanted as u32, out);
-        Read::Bytes(wanted)
+        let is_whole = start + wanted as u32 == end;
+        let limit = state.segments.get(index + 1).map_or(below, |next| next.base.min(below));
+        Some(ReadEnd { bytes: wanted, end: if is_whole { limit } else { offset.plus(1) } })
     }
 }
 

@@ -4,7 +4,7 @@ use crate::StorageError;
 use crate::directory::log_dir::{DISK_READ_BYTES, LARGE_READ_BYTES, WINDOW_BYTES};
 use crate::directory::open_file::OpenFile;
 use crate::log::index::{SegmentIndex, header_of};
-use crate::log::log::{Log, LogState, Read, block_floor, open_file};
+use crate::log::log::{Log, LogState, ReadEnd, block_floor, open_file};
 use crate::log::recovery::{Walk, walk};
 use model::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES, INDEX_INTERVAL_BYTES};
 use model::{LeaderEpoch, Offset, RecordBatch};
@@ -94,7 +94,7 @@ impl Log {
         below: Offset,
         out: &mut Vec<SharedBytes>,
     ) -> Result<usize, StorageError> {
-        self.read_via(Via::Direct, offset, bytes_max, below, out).await
+        Ok(self.read_via(Via::Direct, offset, bytes_max, below, out).await?.bytes)
     }
 
     pub(super) async fn read_via(
@@ -104,7 +104,7 @@ impl Log {
         bytes_max: usize,
         below: Offset,
         out: &mut Vec<SharedBytes>,
-    ) -> Result<usize, StorageError> {
+    ) -> Result<ReadEnd, StorageError> {
         let _reading = Reading::begin(self).await;
         // The log may have been truncated since the caller chose `below`.
         let below = below.min(self.state.borrow().safe().offset);
@@ -112,15 +112,14 @@ impl Log {
         while offset >= self.log_start() && offset < below {
             let left = bytes_max.saturating_sub(total);
             let read = self.read_disk_once(via, offset, left, below, out).await?;
-            total += read.bytes;
+            (total, offset) = (total + read.bytes, read.next);
             // Compaction leaves empty batches, and some clients do not get past a response that has
             // only those.
             if read.has_records || read.bytes == 0 {
                 break;
             }
-            offset = read.next;
         }
-        Ok(total)
+        Ok(ReadEnd { bytes: total, end: offset })
     }
 
     async fn read_disk_once(
@@ -134,8 +133,8 @@ impl Log {
         let index = self.state.borrow().segment_of(offset);
         self.load_index(index).await?;
         // With the index loaded, the cache may have the batch. Otherwise the file has all of it.
-        if let Read::Bytes(bytes) = self.read_cached(offset, bytes_max, below, out) {
-            return Ok(ReadOnce { bytes, has_records: true, next: below });
+        if let Some(ReadEnd { bytes, end }) = self.read_tail(offset, bytes_max, below, out) {
+            return Ok(ReadOnce { bytes, has_records: true, next: end });
         }
         let SearchFrom { start, due, has_gaps, end, ends_at } = self.search_from(index, offset);
         let corrupt_at = |at: usize| self.corrupt_in_window(index, u64::from(start) + at as u64);
@@ -147,7 +146,7 @@ impl Log {
             let (mut has_records, mut next, mut due) = (false, offset, due);
             while let Some(total) = RecordBatch::total_bytes(&bytes[at..]) {
                 let Ok((batch, _)) = RecordBatch::split_first(&bytes[at..]) else {
-                    if total > bytes.len() - at && total <= size - at {
+                    if first.is_some() || total > bytes.len() - at && total <= size - at {
                         break;
                     }
                     return Err(corrupt_at(at));
@@ -265,6 +264,7 @@ impl Log {
 
     pub(super) fn report_corruption(&self, index: usize, position: u64) -> StorageError {
         let (base, at) = (self.state.borrow().segments[index].base, position as u32);
+        self.state.borrow().segments[index].sends.revoke();
         self.home().corruptions.borrow_mut().insert(self.id, (base, at..=at));
         StorageError::Corrupt {
             path: self.state.borrow().segments[index].log_path(&self.dir()),
@@ -285,7 +285,8 @@ impl Log {
             return self.read_window(index, position, len).await;
         }
         let file = self.cached_file(index).await?;
-        self.read_cached_file(index, &file, position, len).await
+        let read = file.file().read_at(self.read_buffer(len), u64::from(position), len).await;
+        self.finish_read(index, position, len, read)
     }
 
     pub(super) async fn cached_file(
@@ -307,24 +308,6 @@ impl Log {
         let kept = self.home().may_keep_open(self).then(|| Rc::clone(&file));
         self.state.borrow_mut().segments[index].cached_file = kept;
         Ok(file)
-    }
-
-    pub(super) async fn read_cached_file(
-        &self,
-        index: usize,
-        file: &CachedFile,
-        position: u32,
-        len: usize,
-    ) -> Result<SharedBytes, StorageError> {
-        let end = position + len as u32;
-        {
-            let mut state = self.state.borrow_mut();
-            assert!(end <= state.stable_end(index), "no write overlaps a buffered read");
-            let segment = &mut state.segments[index];
-            segment.page_cache_end = segment.page_cache_end.max(end);
-        }
-        let read = file.read_at(self.read_buffer(len), u64::from(position), len).await;
-        self.finish_read(index, position, len, read)
     }
 
     /// Reads at most `len` bytes of a segment from `position`: from the tail cache if it has them,
@@ -498,8 +481,8 @@ impl LogState {
     }
 
     /// The position below which no append rewrites a page of the segment. Reads through the page
-    /// cache must stay below it: if a direct write and a buffered read of one page overlapped, the
-    /// page cache could keep the old bytes.
+    /// cache must stay below it. The kernel may read ahead beyond it, and drops those pages only when
+    /// a direct write to them completes.
     pub(super) fn stable_end(&self, index: usize) -> u32 {
         let (end, page) = (self.written_end(index), page_bytes() as u32);
         if index < self.written.segment { end } else { end / page * page }

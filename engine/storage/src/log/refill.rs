@@ -218,8 +218,8 @@ impl Log {
             // A new log of the same partition may own the directory by now.
             return Err(StorageError::Offline);
         }
-        // Close the fetch handle: the write loads unverified neighbor bytes into the page cache.
-        self.state.borrow_mut().segments[corrupt.segment].cached_file = None;
+        // The write changes pages in place. It ends the sends so far, and allows new ones.
+        std::mem::take(&mut self.state.borrow_mut().segments[corrupt.segment].sends).revoke();
         let path = self.state.borrow().segments[corrupt.segment].log_path(&self.dir());
         // Write through the page cache, because whole blocks would make a sealed segment longer
         // than its batches.

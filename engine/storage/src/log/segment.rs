@@ -8,7 +8,7 @@ use model::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use model::{Offset, RecordBatch};
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::lasting::LABEL_BYTES;
-use runtime::page_cache::CachedFile;
+use runtime::page_cache::{CachedFile, Revocation};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -52,10 +52,12 @@ pub(crate) struct LogSegment {
     pub(crate) file: Option<Rc<OpenFile>>,
     /// A second handle to the segment file, through which fetches read it with the page cache.
     pub(crate) cached_file: Option<Rc<OpenFile<CachedFile>>>,
-    /// The highest byte position that fetches have read through the page cache. A socket may still
+    /// The highest byte position that fetches have sent from the page cache. A socket may still
     /// reference those pages, so no batch is ever appended below it: if the log is truncated below
     /// this position, the next append rolls a new segment.
     pub(crate) page_cache_end: u32,
+    /// Ends the zero-copy sends of this segment. Fetches then copy its records.
+    pub(crate) sends: Revocation,
     /// The size of the file, including preallocated space.
     pub(crate) allocated: u64,
     /// The index, which is `None` until it is loaded.
@@ -122,6 +124,7 @@ impl LogSegment {
             file: None,
             cached_file: None,
             page_cache_end: 0,
+            sends: Revocation::default(),
             allocated: 0,
             index: Some(SegmentIndex::new()),
             slabs: VecDeque::new(),
@@ -137,8 +140,7 @@ impl LogSegment {
         }
     }
 
-    /// Closes the segment's files once their last user is done. This also forgets which of their
-    /// ranges were verified for zero-copy fetches.
+    /// Closes the segment's files once their last user is done.
     pub(crate) fn close_files(&mut self) {
         (self.file, self.cached_file) = (None, None);
     }

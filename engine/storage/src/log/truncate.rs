@@ -229,6 +229,7 @@ impl Log {
         if place.position > 0 {
             (active.end, active.boundary, active.index) = (place.position, place.position, None);
             active.page_cache_end = state.segments[index].page_cache_end;
+            state.segments[index].sends.revoke();
         }
         assert!(
             place.position <= state.segments[index].end,

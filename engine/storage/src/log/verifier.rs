@@ -14,6 +14,7 @@ const EPOCH_AT: usize = 12;
 const MAGIC_AT: usize = 16;
 const CRC_AT: usize = 17;
 const CRC_COVERS_FROM: usize = 21;
+const RECORD_COUNT_AT: usize = 57;
 
 /// Consecutive batches of one segment that are not as they were written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +71,8 @@ pub(crate) struct Verifier {
     pub(crate) rebuilt: Option<SegmentIndex>,
     /// The corrupt ranges that were found and that the caller has not taken yet.
     pub(crate) found: Vec<Corruption>,
+    /// Whether any intact batch has a record.
+    pub(crate) has_records: bool,
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
@@ -101,6 +104,7 @@ impl Verifier {
             corrupt_from: None,
             rebuilt: Some(SegmentIndex::new()),
             found: Vec::new(),
+            has_records: false,
         };
         let is_before = |entry: &IndexEntry| i64::from(entry.relative_offset) <= from.since(base);
         if let before @ 2.. = verifier.entries.partition_point(is_before) {
@@ -119,6 +123,11 @@ impl Verifier {
     pub(crate) fn verified_to(&self) -> Offset {
         let unchained = self.chain_start.filter(|_| self.has_gaps).map(|at| self.boundary_of(at));
         self.corrupt_from.or(unchained).unwrap_or(self.batch).offset
+    }
+
+    /// Whether all batches so far were intact.
+    pub(crate) fn is_intact(&self) -> bool {
+        self.corrupt_from.is_none() && self.found.is_empty()
     }
 
     fn boundary_of(&self, entry: usize) -> Boundary {
@@ -176,6 +185,7 @@ impl Verifier {
         assert_eq!(self.fed, header.bytes, "the whole batch was fed");
         if self.crc.finish() == u32_at(&self.header, CRC_AT) {
             self.end_range(header.base_offset);
+            self.has_records |= u32_at(&self.header, RECORD_COUNT_AT) > 0;
             self.check_chain();
             if let Some(index) = &mut self.rebuilt {
                 let (offset, position) = (header.base_offset, self.batch.position);
@@ -207,7 +217,9 @@ impl Verifier {
                 self.end_range(self.boundary_of(at).offset);
             }
         }
-        self.chain.update(&self.header);
+        if self.has_gaps {
+            self.chain.update(&self.header);
+        }
     }
 
     fn end_range(&mut self, end: Offset) {

@@ -1,17 +1,18 @@
-//! Reads for fetches: through the page cache, verified once, and sent without a copy.
+//! Reads for fetches, as ranges of a segment that the socket sends from the page cache.
 //!
 //! The unit is a span, which is the batches between two index entries. The index alone gives its
-//! positions and offsets, so a span that was verified is sent without looking at its bytes. A
-//! response ends with a span, and the next fetch therefore begins with one.
+//! positions and offsets, so its bytes are read and verified only when they are sent. A response
+//! ends with a span, and the next fetch therefore begins with one.
 
 use crate::StorageError;
 use crate::directory::log_dir::DISK_READ_BYTES;
 use crate::log::index::SegmentIndex;
 use crate::log::log::Log;
 use crate::log::read::{Reading, Via};
-use model::{LeaderEpoch, Offset, RecordBatch};
+use crate::log::verifier::{Bounds, Verifier};
+use model::{LeaderEpoch, Offset};
 use runtime::buffer::SharedBytes;
-use runtime::page_cache::{Check, FileRange};
+use runtime::page_cache::{Check, FileRange, NewCheck};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -28,19 +29,39 @@ pub struct FileRecords {
     pub offsets: Range<Offset>,
 }
 
+/// The form in which a fetch can take records that are not in the tail cache.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Delivery {
+    /// Verified bytes in memory.
+    InMemory,
+    /// A range of the segment where possible, which the send verifies.
+    ZeroCopy,
+    /// A range of the segment where possible, which nothing verifies.
+    ZeroCopyUnverified,
+}
+
+/// The limits of a read for a fetch. The first batch may exceed both sizes.
+#[derive(Clone, Copy)]
+pub struct FetchBounds {
+    /// The read returns only records below this offset.
+    pub below: Offset,
+    /// The most bytes to return.
+    pub bytes_max: usize,
+    /// The most bytes to return in memory. With `None`, only a range of the segment is returned.
+    pub memory_bytes_max: Option<usize>,
+}
+
 /// What a read for a fetch has found.
-#[derive(Default)]
 pub struct FetchRead {
     /// The records as a range of a segment file, for a zero-copy send. It is `None` if they were
     /// instead appended to the caller's list of buffers.
     pub file: Option<FileRecords>,
-    /// Whether the read stopped at an index entry or the end of a segment, although more records
-    /// may have fitted.
-    pub is_cut_short: bool,
+    /// The read has returned all requested records below this offset. Unless this is the requested
+    /// end, the log has more.
+    pub end: Offset,
 }
 
 /// Consecutive batches of one leader epoch in a segment without gaps.
-#[derive(Clone)]
 struct Span {
     positions: Range<u32>,
     offsets: Range<Offset>,
@@ -48,21 +69,22 @@ struct Span {
 }
 
 impl Span {
-    /// Whether `bytes` are exactly this span's batches, with valid CRCs and at least one record. It
-    /// also checks their offsets and leader epoch, which the CRC does not cover.
-    fn matches(&self, mut bytes: &[u8]) -> bool {
-        assert_eq!(bytes.len(), self.positions.len(), "the caller has read the whole span");
-        let (mut next, mut has_records) = (self.offsets.start, false);
-        while let Ok((batch, rest)) = RecordBatch::split_first(bytes) {
-            let belongs = batch.base_offset() == next && batch.leader_epoch() == self.epoch;
-            if !belongs || !batch.crc_matches() {
-                return false;
+    /// Checks that bytes are exactly this span's batches, with their CRCs, offsets and leader epoch.
+    fn check(&self) -> Check {
+        let (start, end_offset, epoch) = (self.offsets.start, self.offsets.end, self.epoch);
+        let end = self.positions.len() as u32;
+        let mut verifier = Verifier::new(start, false, Vec::new(), start);
+        verifier.rebuilt = None;
+        Box::new(move |bytes| {
+            let bounds = Bounds { end, end_offset, epoch_of: &|_| Some(epoch) };
+            verifier.feed(bytes, &bounds);
+            if verifier.position() < end {
+                return verifier.is_intact();
             }
-            (bytes, next) = (rest, batch.last_offset().plus(1));
-            has_records |= batch.record_count() > 0;
-        }
-        // Some clients do not get past a response of empty batches.
-        bytes.is_empty() && next == self.offsets.end && has_records
+            verifier.finish(&bounds);
+            // Some clients do not get past a response of empty batches.
+            verifier.is_intact() && verifier.has_records
+        })
     }
 }
 
@@ -79,7 +101,7 @@ impl Log {
         below: Offset,
         out: &mut Vec<SharedBytes>,
     ) -> Result<usize, StorageError> {
-        self.read_via(Via::PageCache, offset, bytes_max, below, out).await
+        Ok(self.read_via(Via::PageCache, offset, bytes_max, below, out).await?.bytes)
     }
 
     /// Reads batches for a fetch through the page cache. Where that saves a copy, it returns a
@@ -87,66 +109,46 @@ impl Log {
     ///
     /// # Errors
     /// An I/O error, or a corrupt batch.
-    pub async fn read_zero_copy(
+    pub async fn read_for_fetch(
         &self,
         offset: Offset,
-        bytes_max: usize,
-        mut below: Offset,
+        FetchBounds { mut below, bytes_max, memory_bytes_max }: FetchBounds,
+        delivery: Delivery,
         out: &mut Vec<SharedBytes>,
     ) -> Result<FetchRead, StorageError> {
-        let reading = Reading::begin(self).await;
-        let index = self.state.borrow().segment_of(offset);
-        self.load_index(index).await?;
-        let mut read = FetchRead::default();
-        if let Some(span) = self.span_at(index, offset, bytes_max, below) {
-            assert!(
-                span.offsets.contains(&offset) && span.offsets.end <= below,
-                "it was asked for"
-            );
-            (read.is_cut_short, below) = (span.offsets.end < below, span.offsets.end);
-            if span.offsets.start == offset && self.read_span(index, span, &mut read, out).await {
-                return Ok(read);
+        if delivery != Delivery::InMemory {
+            // The guard ends with this block: a second one could deadlock with a segment removal.
+            let _reading = Reading::begin(self).await;
+            let index = self.state.borrow().segment_of(offset);
+            self.load_index(index).await?;
+            if let Some(span) = self.span_at(index, offset, bytes_max, below) {
+                assert!(span.offsets.contains(&offset), "the span has the requested offset");
+                below = span.offsets.end;
+                if span.offsets.start == offset
+                    && let Some(range) = self.lend(index, span, delivery).await
+                {
+                    let file = Some(FileRecords { range, offsets: offset..below });
+                    return Ok(FetchRead { file, end: below });
+                }
             }
         }
-        // Drop the read guard: taking a second one could deadlock with a waiting segment removal.
-        drop(reading);
-        self.read_shared(offset, bytes_max, below, out).await.map(|_| read)
+        let end = match memory_bytes_max.map(|memory| memory.min(bytes_max)) {
+            Some(bytes) => self.read_via(Via::PageCache, offset, bytes, below, out).await?.end,
+            None => offset,
+        };
+        Ok(FetchRead { file: None, end })
     }
 
-    /// Verifies the batches of `span` unless that was done before, and returns them as a file range
-    /// in `read`, or else as bytes in `out`. Returns false if they are corrupt or unreadable. The
-    /// caller then falls back to an ordinary read, which serves the batches before the corruption
-    /// and reports it.
-    async fn read_span(
-        &self,
-        index: usize,
-        span: Span,
-        read: &mut FetchRead,
-        out: &mut Vec<SharedBytes>,
-    ) -> bool {
-        assert!(span.positions.len() <= DISK_READ_BYTES, "a sender may have to read all of it");
-        assert!(read.file.is_none(), "a read returns one range");
-        let Ok(file) = self.cached_file(index).await else { return false };
-        let (Span { positions, offsets, .. }, loan) = (span.clone(), self.home().loan());
-        let may_lend = loan.is_some();
-        let check: Check = Arc::new(move |bytes| {
-            let _counted = &loan;
-            span.matches(bytes)
-        });
-        let in_file = u64::from(positions.start)..u64::from(positions.end);
-        let lend = || {
-            let range = may_lend.then(|| file.lend(in_file.clone(), &check))??;
-            Some(FileRecords { range, offsets: offsets.clone() })
-        };
-        read.file = lend();
-        if read.file.is_none() {
-            let bytes = self.read_cached_file(index, &file, positions.start, positions.len()).await;
-            let Some(bytes) = bytes.ok().filter(|bytes| check(bytes)) else { return false };
-            file.mark_verified(in_file.clone());
-            read.file = lend();
-            out.extend(Some(bytes).filter(|_| read.file.is_none()));
-        }
-        true
+    /// Returns `span` as a range of its file, unless it must be copied. That is so after a failed
+    /// send, because only a copy can serve the batches before a corruption and report it.
+    async fn lend(&self, index: usize, span: Span, delivery: Delivery) -> Option<FileRange> {
+        let file = self.cached_file(index).await.ok()?;
+        let Range { start, end } = span.positions;
+        let new_check = (delivery != Delivery::ZeroCopyUnverified)
+            .then(|| -> NewCheck { Arc::new(move || span.check()) });
+        let segment = &mut self.state.borrow_mut().segments[index];
+        segment.page_cache_end = segment.page_cache_end.max(end);
+        file.lend(start.into()..end.into(), new_check, &segment.sends, || self.home().loan())
     }
 
     /// Finds the longest range of batches for a zero-copy send. It starts at the last index entry

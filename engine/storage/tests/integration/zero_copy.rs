@@ -8,7 +8,7 @@ use model::{
 use runtime::buffer::SharedBytes;
 use runtime::page_cache::FileRange;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
-use runtime::simulated::Disk;
+use runtime::simulated::{Disk, Fault, Verb};
 use runtime::socket::{Listener, Socket};
 use runtime::world::World;
 use runtime::{Io, Runtime, both, fs};
@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{Log, LogDir, PartitionNotes, TailCache};
+use storage::{Delivery, FetchBounds, Log, LogDir, PartitionNotes, TailCache};
 
 const IP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 const SETTINGS: LogSettings = LogSettings { segment_bytes: 500_000, segment_ms: i64::MAX };
@@ -116,22 +116,39 @@ fn valid_batches(mut bytes: &[u8]) -> Vec<(i64, i32)> {
     found
 }
 
+fn bounds(below: Offset) -> FetchBounds {
+    FetchBounds { below, bytes_max: FETCH_BYTES, memory_bytes_max: Some(FETCH_BYTES) }
+}
+
 async fn range_at(log: &Log, offset: i64) -> FileRange {
     let mut out = Vec::new();
-    let read = log.read_zero_copy(Offset(offset), FETCH_BYTES, log.log_end(), &mut out).await;
+    let read = log
+        .read_for_fetch(Offset(offset), bounds(log.log_end()), Delivery::ZeroCopy, &mut out)
+        .await;
     read.unwrap().file.expect("the offset has an index entry").range
 }
 
 /// The offsets that a consumer gets until its first error. No response may have an invalid batch.
 async fn consume(log: &Log, mut offset: i64, below: i64) -> Vec<i64> {
-    let mut offsets = Vec::new();
+    let (mut offsets, mut has_failed) = (Vec::new(), false);
     while offset < below {
         let mut out: Vec<SharedBytes> = Vec::new();
-        let read = log.read_zero_copy(Offset(offset), FETCH_BYTES, Offset(below), &mut out).await;
+        let read = log
+            .read_for_fetch(Offset(offset), bounds(Offset(below)), Delivery::ZeroCopy, &mut out)
+            .await;
         let bytes = match read.map(|read| read.file) {
             Err(_) => break,
             Ok(None) => out.iter().flat_map(|piece| piece.to_vec()).collect(),
-            Ok(Some(file)) => sent(&file.range).await.0,
+            Ok(Some(file)) => match sent(&file.range).await {
+                (bytes, true) => bytes,
+                // The connection has closed, and the consumer repeats the fetch.
+                (bytes, false) => {
+                    assert!(
+                        bytes.len() < file.range.len() && !std::mem::replace(&mut has_failed, true)
+                    );
+                    continue;
+                }
+            },
         };
         let batches = valid_batches(&bytes);
         assert!(bytes.len() <= FETCH_BYTES && batches.len() == bytes.len() / 10_072, "at {offset}");
@@ -146,62 +163,58 @@ fn first_segment(log: &Log) -> PathBuf {
 }
 
 #[test]
-fn zero_copy_reads_return_exactly_the_requested_offsets_despite_page_cache_evictions() {
+fn zero_copy_reads_return_exactly_the_requested_offsets() {
     for seed in 0..12 {
-        with_log(seed, async move |log, disk| {
-            disk.set_evictions(seed % 4 * 3);
+        with_log(seed, async move |log, _| {
             let (from, below) = (seed as i64, BATCHES - seed as i64 * 2);
-            for _ in 0..3 {
-                assert_eq!(consume(log, from, below).await, Vec::from_iter(from..below));
-            }
-            let one_pass = (below - from) as u64 * 10_072;
-            let spliced = disk.spliced_bytes();
-            assert!(spliced > if seed % 4 == 0 { one_pass } else { 0 }, "{spliced}");
+            assert_eq!(consume(log, from, below).await, Vec::from_iter(from..below));
         });
     }
 }
 
 #[test]
-fn corruption_in_pages_that_were_verified_and_evicted_is_never_sent() {
-    // The last position is in a page shared by two spans (the batches between two index entries).
-    for position in [50, 100_000, 16 * 10_072 - 1] {
+fn corruption_of_any_header_byte_or_a_record_after_a_first_read_is_never_served() {
+    // Batch 13 lies in two pieces of a send, and batch 15 is the last of its range.
+    let headers =
+        [0, 13, 15].into_iter().flat_map(|batch| (0..61).map(move |at| batch * 10_072 + at));
+    for position in headers.step_by(2).chain([100_000, 131_071, 131_072, 16 * 10_072 - 1]) {
         with_log(1, async move |log, disk| {
-            let range = range_at(log, 0).await;
-            assert_eq!(range.len(), 16 * 10_072);
-            disk.scribble(&first_segment(log), position, b"x");
-            // The reads below reload the corrupt page before `range`, verified earlier, is sent.
-            range_at(log, 16).await;
-            let intact = Vec::from_iter(0..position as i64 / 10_072);
-            assert_eq!(consume(log, 0, BATCHES).await, intact);
-            assert_eq!(sent(&range).await, (vec![], false));
+            let (intact, is_whole) = sent(&range_at(log, 0).await).await;
+            assert!(is_whole && intact.len() == 16 * 10_072);
+            disk.scribble(&first_segment(log), position, &[intact[position as usize] ^ 1]);
+            let before = Vec::from_iter(0..position as i64 / 10_072);
+            assert_eq!(consume(log, 0, BATCHES).await, before, "byte {position}");
             assert!(log.is_corrupt());
         });
     }
 }
 
 #[test]
-fn zero_copy_send_fails_if_a_page_is_evicted_and_corrupted_after_the_read() {
-    // The first two positions are in a batch's base offset and leader epoch, which its CRC omits.
-    for position in [10_072 + 7, 10_072 + 15, 30_000] {
-        with_log(1, async move |log, disk| {
-            let range = range_at(log, 0).await;
-            disk.scribble(&first_segment(log), position, b"x");
-            assert_eq!(sent(&range).await, (vec![], false));
+fn read_error_during_a_send_costs_one_fetch() {
+    with_log(1, async |log, disk| {
+        let range = range_at(log, 0).await;
+        disk.add_fault(Fault {
+            verb: Verb::Read,
+            path: ".log".into(),
+            after: 1,
+            times: 1,
+            errno: 5,
         });
-    }
+        assert!(!sent(&range).await.1);
+        assert_eq!(consume(log, 0, BATCHES).await, Vec::from_iter(0..BATCHES));
+    });
 }
 
 #[test]
 fn file_range_read_before_a_truncation_never_sends_batches_appended_after_it() {
     with_log(1, async |log, _| {
         let range = range_at(log, 0).await;
-        assert_eq!(log.truncate(Offset(5)).await.unwrap(), Offset(5));
+        assert_eq!(log.truncate(Offset(14)).await.unwrap(), Offset(14));
         (0..30).for_each(|_| append(log, 3));
         flush(log).await;
-        assert_eq!(fs::read(&first_segment(log)).await.unwrap().len(), 5 * 10_072);
-        let (bytes, is_whole) = sent(&range).await;
-        assert!(!is_whole && valid_batches(&bytes).iter().all(|(_, epoch)| *epoch == 1));
-        assert_eq!(consume(log, 0, 35).await, Vec::from_iter(0..35));
+        assert_eq!(fs::read(&first_segment(log)).await.unwrap().len(), 14 * 10_072);
+        assert_eq!(sent(&range).await, (vec![], false));
+        assert_eq!(consume(log, 0, 44).await, Vec::from_iter(0..44));
     });
 }
 
@@ -212,6 +225,7 @@ fn a_range_of_a_deleted_segment_is_still_sent_whole() {
         assert_eq!(log.truncate(Offset(0)).await.unwrap(), Offset(0));
         (0..30).for_each(|_| append(log, 3));
         flush(log).await;
+        assert!(range.is_deleted());
         let expected = Vec::from_iter((0..16).map(|offset| (offset, 1)));
         assert_eq!(valid_batches(&sent(&range).await.0), expected);
     });
@@ -220,10 +234,13 @@ fn a_range_of_a_deleted_segment_is_still_sent_whole() {
 #[test]
 fn unread_responses_hold_a_bounded_number_of_files() {
     with_log(1, async |log, _| {
-        log.home().keep_open(32);
-        let held = [range_at(log, 0).await, range_at(log, 16).await];
+        log.home().keep_open(16);
+        // The ranges of one segment share a permit.
+        let held = [range_at(log, 49).await, range_at(log, 53).await];
         let mut out = Vec::new();
-        let read = log.read_zero_copy(Offset(0), FETCH_BYTES, log.log_end(), &mut out).await;
+        let read = log
+            .read_for_fetch(Offset(0), bounds(log.log_end()), Delivery::ZeroCopy, &mut out)
+            .await;
         assert!(read.unwrap().file.is_none() && valid_batches(&out[0]).len() == 16);
         drop(held);
         range_at(log, 0).await;
@@ -254,11 +271,13 @@ fn a_truncation_does_not_change_the_pages_that_a_socket_references() {
 }
 
 #[test]
-fn without_direct_io_every_fetch_verifies_its_records() {
+fn without_direct_io_every_fetch_copies_its_records() {
     with_real_log(false, async |log| {
         for _ in 0..2 {
             let mut out = Vec::new();
-            let read = log.read_zero_copy(Offset(0), FETCH_BYTES, log.log_end(), &mut out).await;
+            let read = log
+                .read_for_fetch(Offset(0), bounds(log.log_end()), Delivery::ZeroCopy, &mut out)
+                .await;
             assert!(read.unwrap().file.is_none() && valid_batches(&out[0]).len() == 16);
         }
     });

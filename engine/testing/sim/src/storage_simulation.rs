@@ -21,7 +21,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::directory::data_dir::DataDir;
-use storage::{Journal, LeftTails, Log, LogDir, Read, Replay, StorageError, TailCache, replay};
+use storage::{
+    Delivery, FetchBounds, Journal, LeftTails, Log, LogDir, Read, Replay, StorageError, TailCache,
+    replay,
+};
 
 const DATA: &str = "/data";
 const LIVES: u64 = 6;
@@ -627,7 +630,9 @@ async fn read_all(log: &Log, start: Offset, end: Offset) -> Result<Vec<Batch>, S
     while offset < end {
         out.clear();
         if log.read_cached(offset, 100_000, end, &mut out) == Read::Miss {
-            let read = log.read_zero_copy(offset, 100_000, end, &mut out).await?;
+            let bounds =
+                FetchBounds { below: end, bytes_max: 100_000, memory_bytes_max: Some(100_000) };
+            let read = log.read_for_fetch(offset, bounds, Delivery::ZeroCopy, &mut out).await?;
             // If the zero-copy read fails, `read_disk` repeats it and reports the error.
             if let Some(file) = read.file {
                 match file.range.read().await {

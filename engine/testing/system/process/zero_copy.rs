@@ -33,13 +33,9 @@ fn second_read(settings: &str) -> [f64; 2] {
     }
     let at = &broker.process.address;
     assert!(text(at, "consume t", "") == lines);
-    let reread = || {
-        let before = [SPLICED, COPIED].map(|name| broker.metric(name));
-        assert!(text(at, "consume t", "") == lines);
-        [broker.metric(SPLICED) - before[0], broker.metric(COPIED) - before[1]]
-    };
-    // The kernel may evict pages at any time, and the broker must then read them again.
-    (0..3).map(|_| reread()).min_by(|a, b| a[1].total_cmp(&b[1])).unwrap()
+    let before = [SPLICED, COPIED].map(|name| broker.metric(name));
+    assert!(text(at, "consume t", "") == lines);
+    [broker.metric(SPLICED) - before[0], broker.metric(COPIED) - before[1]]
 }
 
 #[test]
@@ -51,9 +47,9 @@ fn second_consumer_of_older_records_is_served_from_the_page_cache_with_zero_copy
 
 #[test]
 #[ignore = "slow: cargo xtask check"]
-fn fetches_copy_instead_of_splicing_when_seccomp_would_kill_the_broker_for_mincore() {
+fn fetches_splice_under_the_default_seccomp_filter_of_systemd() {
     let [spliced, copied] = Filter::Systemd.apply_to(|| second_read(""));
-    assert!(spliced == 0.0 && copied > 8e6, "{spliced} bytes were spliced, and {copied} copied");
+    assert!(spliced > 8e6 && copied < 1.5e6, "{spliced} bytes were spliced, and {copied} copied");
 }
 
 #[test]

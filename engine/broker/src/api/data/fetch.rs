@@ -288,13 +288,12 @@ async fn gather(
         }
     }
     let owner_count = owners.count_ones().max(1) as usize;
-    let bytes_max = params.within_memory(shard).bytes_max;
-    let bytes_per_shard = bytes_max / owner_count;
+    let bytes_per_shard = params.bytes_max / owner_count;
     let round = Round { shard, request, fetch, open, image: &image };
     let is_stale = |to: usize| owners & 1 << (to % 64) != 0 && (stale.others || to == shard.id());
     let first = ReadParams { is_provisional: owner_count > 1, ..params };
     round.read(first, part, |_, to| is_stale(to).then_some(bytes_per_shard)).await;
-    if let Some(limit) = part.second_limit(bytes_max) {
+    if let Some(limit) = part.second_limit(params.bytes_max) {
         let allowance = |part: &ShardPart, to: usize| {
             let demand = if to == shard.id() { part.demand } else { part.of(to)?.demand };
             (demand > 0).then(|| demand.min(limit.max(bytes_per_shard)))

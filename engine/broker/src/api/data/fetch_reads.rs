@@ -4,6 +4,7 @@ use crate::api::data::list_offsets::READ_COMMITTED;
 use crate::fetch::pending_requests::Token;
 use crate::fetch::replica_sessions;
 use crate::fetch::shard_part::ShardPart;
+use crate::network::fetch_memory::Fetcher;
 use crate::network::request::Request;
 use crate::observe::partition_log::with_remedy;
 use crate::partitions::hosted_partition::{IdleFollower, Role};
@@ -17,7 +18,7 @@ use model::ErrorCode::NotLeaderOrFollower;
 use model::{BrokerId, ErrorCode, Offset, TopicPartition};
 use runtime::buffer::SharedBytes;
 use std::rc::Rc;
-use storage::{FetchRead, FileRecords, Read};
+use storage::{Delivery, FetchBounds, FetchRead};
 use wire::fetch::{EpochEnd, FetchPartition, FetchRequest, FetchResult};
 use wire::fetch_reference::ThroughBucket;
 
@@ -43,9 +44,9 @@ pub(super) struct ReadParams {
 }
 
 impl ReadParams {
-    /// Lowers the read's byte limit to the fetch memory that the broker has available now.
-    pub(super) fn within_memory(self, shard: &Shard) -> Self {
-        Self { bytes_max: self.bytes_max.min(shard.node.fetch_memory.available()), ..self }
+    /// The bytes of records that the read may hold in memory now.
+    fn memory_max(self, shard: &Shard, fetch: &FetchRequest<'_>) -> usize {
+        self.bytes_max.min(shard.node.fetch_memory.available(Fetcher::of(fetch)))
     }
 }
 
@@ -84,10 +85,10 @@ pub(super) fn read_cached(
     params: ReadParams,
     part: &mut ShardPart,
 ) -> bool {
-    let (before, params) = (part.mark(), params.within_memory(shard));
+    let (before, memory_max) = (part.mark(), params.memory_max(shard, fetch));
     for (index, requested) in fetch.partitions().enumerate() {
         let first_piece = part.pieces.len();
-        match start_read(shard, image, (fetch, &requested, index), params, part) {
+        match start_read(shard, image, (fetch, &requested, index), (params, memory_max), part) {
             Started::Finished => {}
             Started::Cached(read, bytes)
                 if bytes == 0
@@ -102,7 +103,7 @@ pub(super) fn read_cached(
             }
         }
     }
-    part.hold(&shard.node.fetch_memory, part.bytes);
+    part.hold(&shard.node.fetch_memory, Fetcher::of(fetch), part.bytes);
     true
 }
 
@@ -126,7 +127,7 @@ fn start_read(
     shard: &Shard,
     image: &RoutedImage,
     (fetch, requested, index): (&FetchRequest<'_>, &FetchPartition<'_>, usize),
-    params: ReadParams,
+    (params, memory_max): (ReadParams, usize),
     part: &mut ShardPart,
 ) -> Started {
     let Some((id, hosted)) = owned(shard, image, fetch, requested) else {
@@ -142,88 +143,68 @@ fn start_read(
     };
     let (result, below) = check_partition(shard, &hosted, requested, fetch, params, part);
     let offset = Offset(requested.fetch_offset);
-    if hosted.is_remote(offset) {
+    let limit = |max: usize, used: usize| {
+        let (left, wanted) = (max.saturating_sub(used), requested.partition_max_bytes.max(0));
+        // The first batch of a response is returned whatever its size.
+        (result.may_have_records() && (left > 0 || part.bytes == 0))
+            .then(|| left.min(wanted as usize))
+    };
+    let bytes_max = limit(params.bytes_max, part.bytes);
+    let memory_bytes_max = bytes_max.min(limit(memory_max, part.memory_bytes()));
+    let bounds = FetchBounds { below, bytes_max: bytes_max.unwrap_or(0), memory_bytes_max };
+    let (index, found) = (index as u32, FetchRead { file: None, end: offset });
+    let mut read =
+        PartitionRead { index, hosted, result, offset, bounds, pieces: Vec::new(), found };
+    if read.hosted.is_remote(offset) {
         if params.is_provisional {
             return Started::Deferred;
         }
-        read_remote(shard, &hosted, (fetch, requested, index), (result, below), params, part);
+        read.finish_remote(shard, part, fetch, params);
         return Started::Finished;
     }
-    let budget = budget(requested, params, part).filter(|_| result.may_have_records());
-    let cached = budget.map(|max| hosted.log.read_cached(offset, max, below, &mut part.pieces));
-    let (index, bytes_max) = (index as u32, budget.unwrap_or(0));
-    let (pieces, found) = (Vec::new(), FetchRead::default());
-    let read = PartitionRead { index, hosted, result, offset, below, bytes_max, pieces, found };
-    match cached.unwrap_or(Read::Bytes(0)) {
-        Read::Bytes(bytes) => Started::Cached(read, bytes),
-        Read::Miss => Started::NeedsDisk(read),
+    if bytes_max.is_none() || offset >= below {
+        return Started::Cached(read, 0);
     }
-}
-
-/// Adds the result of a partition whose requested records are in the bucket to `part`, with those
-/// records that are already in the download cache.
-fn read_remote(
-    shard: &Shard,
-    hosted: &Hosted,
-    (fetch, requested, index): (&FetchRequest<'_>, &FetchPartition<'_>, usize),
-    (mut result, below): (FetchResult, Offset),
-    params: ReadParams,
-    part: &mut ShardPart,
-) {
-    let (first_piece, offset) = (part.pieces.len(), Offset(requested.fetch_offset));
-    let mut aborted = Vec::new();
-    if let Some(bytes_max) = budget(requested, params, part).filter(|_| result.may_have_records()) {
-        match reads::read_cached(shard, hosted.id, (offset, below), bytes_max, &mut part.pieces) {
-            Ok(found) => aborted = found,
-            Err(error) => result = FetchResult::refused(error),
+    let log = &read.hosted.log;
+    match memory_bytes_max.and_then(|max| log.read_tail(offset, max, below, &mut part.pieces)) {
+        Some(cached) => {
+            read.found.end = cached.end;
+            Started::Cached(read, cached.bytes)
         }
-        part.keep_within(first_piece, bytes_max);
-    }
-    if part.pieces.len() == first_piece {
-        return finish(part, hosted, fetch, params, index as u32, result, (first_piece, None));
-    }
-    if fetch.replica_id >= 0 {
-        part.shorten_gap(first_piece, offset);
-    }
-    part.push(index as u32, result, first_piece);
-    // More records exist, so the response does not wait for `min_bytes`.
-    part.respond_now = true;
-    if fetch.isolation_level == READ_COMMITTED {
-        part.add_aborted(&aborted);
+        // Without memory, only a response that has ranges of files already looks for more.
+        None if memory_bytes_max.is_none() && part.memory_bytes() == part.bytes => {
+            Started::Cached(read, 0)
+        }
+        None => Started::NeedsDisk(read),
     }
 }
 
-/// The read of one local partition.
+/// The read of one partition.
 struct PartitionRead {
     index: u32,
     hosted: Hosted,
     result: FetchResult,
     offset: Offset,
-    below: Offset,
-    bytes_max: usize,
+    bounds: FetchBounds,
     /// The records, if they came from disk.
     pieces: Vec<SharedBytes>,
     found: FetchRead,
 }
 
 impl PartitionRead {
-    /// Reads the partition's records from disk. TLS and uploads need the records `in_memory`, and
-    /// any other fetch gets file ranges for a zero-copy send.
-    async fn read_disk(&mut self, in_memory: bool) {
-        let Self { offset, below, bytes_max, .. } = *self;
-        let (log, out) = (&self.hosted.log, &mut self.pieces);
-        let read = match in_memory {
-            true => log.read_shared(offset, bytes_max, below, out).await.map(drop),
-            false => {
-                let found = log.read_zero_copy(offset, bytes_max, below, out).await;
-                found.map(|found| self.found = found)
-            }
-        };
+    fn memory_bytes_max(&self) -> usize {
+        self.bounds.memory_bytes_max.unwrap_or(0)
+    }
+
+    async fn read_disk(&mut self, delivery: Delivery) {
+        let read =
+            self.hosted.log.read_for_fetch(self.offset, self.bounds, delivery, &mut self.pieces);
+        let read = read.await.map(|found| self.found = found);
         if let Err(error) = read {
             let error = with_remedy(&error);
             self.hosted.warn_limited(&event!(
                 "Failed to read the log.",
-                offset = offset,
+                offset = self.offset,
                 error = error
             ));
             self.result = FetchResult::refused(ErrorCode::KafkaStorageError);
@@ -246,17 +227,83 @@ impl PartitionRead {
             self.found.file = None;
             part.respond_now = true;
         }
-        // More records exist, so the response does not wait for `min_bytes`.
-        part.respond_now |= self.found.is_cut_short;
         if part.pieces.len() > first_piece {
-            part.keep_within(first_piece, self.bytes_max);
+            let mut is_whole = part.keep_within(first_piece, self.memory_bytes_max());
             if fetch.replica_id >= 0 {
-                part.drop_partial_batch(first_piece, self.bytes_max);
-                part.shorten_gap(first_piece, self.offset);
+                part.drop_partial_batch(first_piece, self.memory_bytes_max());
+                is_whole &= part.shorten_gap(first_piece, self.offset);
+            }
+            if !is_whole {
+                self.found.end = self.offset;
+            }
+            part.unpin_slabs(&self.hosted.log, first_piece);
+        }
+        if self.add_result(part, fetch, params, first_piece)
+            && fetch.isolation_level == READ_COMMITTED
+        {
+            let all =
+                (self.found.end >= self.bounds.below).then_some((self.offset, self.found.end));
+            part.collect_aborted(&self.hosted.producers.borrow(), all);
+        }
+    }
+
+    /// Adds the result of a partition whose requested records are in the bucket to `part`, with
+    /// those records that are already in the download cache.
+    fn finish_remote(
+        mut self,
+        shard: &Shard,
+        part: &mut ShardPart,
+        fetch: &FetchRequest<'_>,
+        params: ReadParams,
+    ) {
+        let (first_piece, mut aborted) = (part.pieces.len(), Vec::new());
+        if let Some(bytes_max) = self.bounds.memory_bytes_max {
+            let offsets = (self.offset, self.bounds.below);
+            match reads::read_cached(shard, self.hosted.id, offsets, bytes_max, &mut part.pieces) {
+                Ok(found) => aborted = found,
+                Err(error) => self.result = FetchResult::refused(error),
+            }
+            part.keep_within(first_piece, bytes_max);
+        }
+        if fetch.replica_id >= 0 {
+            part.shorten_gap(first_piece, self.offset);
+        }
+        if self.add_result(part, fetch, params, first_piece)
+            && fetch.isolation_level == READ_COMMITTED
+        {
+            part.add_aborted(&aborted);
+        }
+    }
+
+    /// Adds the result to `part`, and returns whether it has records.
+    ///
+    /// This is the one place that decides whether a fetch waits for a partition. If the read ended
+    /// before the readable records did, for whatever limit, waiting would add nothing to it.
+    fn add_result(
+        &mut self,
+        part: &mut ShardPart,
+        fetch: &FetchRequest<'_>,
+        params: ReadParams,
+        first_piece: usize,
+    ) -> bool {
+        let has_records = part.pieces.len() > first_piece || self.found.file.is_some();
+        part.push(self.index, self.result, first_piece);
+        if let Some(file) = self.found.file.take() {
+            part.add_file(file);
+        }
+        // An empty response still waits, for example for a download, or its client would spin.
+        if self.found.end < self.bounds.below && part.bytes > 0 {
+            part.respond_now = true;
+        } else if params.wait
+            && self.result.may_have_records()
+            && (!has_records || fetch.min_bytes > 1)
+        {
+            match fetch.replica_id {
+                0.. => self.hosted.wait_for_written(params.token),
+                _ => self.hosted.wait_for_records(params.token),
             }
         }
-        let records = (first_piece, self.found.file);
-        finish(part, &self.hosted, fetch, params, self.index, self.result, records);
+        has_records
     }
 }
 
@@ -270,25 +317,33 @@ pub(super) async fn read_with_disk(
     part: &mut ShardPart,
 ) {
     let is_encrypted = shard.node.listeners[usize::from(request.listener)].protocol.has_tls();
-    let in_memory = is_encrypted || fetch.through_bucket != ThroughBucket::No;
+    let fetcher = Fetcher::of(fetch);
+    let delivery = if is_encrypted || fetch.through_bucket != ThroughBucket::No {
+        Delivery::InMemory
+    } else if shard.node.config.fetch.checks_crcs || fetcher == Fetcher::Follower {
+        Delivery::ZeroCopy
+    } else {
+        Delivery::ZeroCopyUnverified
+    };
     // The memory is reserved first, because other fetches read while this one waits for the disk.
-    let (memory, params) = (&shard.node.fetch_memory, params.within_memory(shard));
+    let (memory, memory_max) = (&shard.node.fetch_memory, params.memory_max(shard, fetch));
     let params = ReadParams { is_provisional: false, ..params };
-    part.hold(memory, params.bytes_max.min(demand(shard, image, fetch)));
+    part.hold(memory, fetcher, memory_max.min(demand(shard, image, fetch)));
     // Even a few records pin the whole buffer that was read to find them.
-    let mut buffer_budget = 2 * params.bytes_max + EXTRA_BUFFER_BYTES;
+    let mut buffer_budget = 2 * memory_max + EXTRA_BUFFER_BYTES;
     let mut queued: Vec<PartitionRead> = Vec::new();
     for (index, requested) in fetch.partitions().enumerate() {
         let wanted = usize::try_from(requested.partition_max_bytes).unwrap_or(0);
-        let reserved: usize = queued.iter().map(|read| read.bytes_max).sum();
+        let reserved: usize = queued.iter().map(|read| read.bounds.bytes_max).sum();
         // The first partition with records is read alone, because its first batch may exceed the
         // limits. Later ones are queued while all of them would fit.
-        let fits = part.bytes + reserved + wanted <= params.bytes_max;
+        let fits = part.bytes + reserved + wanted <= params.bytes_max
+            && part.memory_bytes() + reserved + wanted <= memory_max;
         if !queued.is_empty() && (part.bytes == 0 || !fits || queued.len() == READS_AT_A_TIME) {
-            read_queued(&mut queued, (fetch, in_memory), params, part, &mut buffer_budget).await;
+            read_queued(&mut queued, (fetch, delivery), params, part, &mut buffer_budget).await;
         }
         let first_piece = part.pieces.len();
-        match start_read(shard, image, (fetch, &requested, index), params, part) {
+        match start_read(shard, image, (fetch, &requested, index), (params, memory_max), part) {
             Started::Finished | Started::Deferred => {}
             Started::NeedsDisk(read) if buffer_budget > 0 => queued.push(read),
             Started::NeedsDisk(read) | Started::Cached(read, _) => {
@@ -296,19 +351,19 @@ pub(super) async fn read_with_disk(
             }
         }
     }
-    read_queued(&mut queued, (fetch, in_memory), params, part, &mut buffer_budget).await;
-    part.hold(memory, part.bytes);
+    read_queued(&mut queued, (fetch, delivery), params, part, &mut buffer_budget).await;
+    part.hold(memory, fetcher, part.memory_bytes());
 }
 
 /// Reads the queued partitions in parallel, and subtracts their memory from `buffer_budget`.
 async fn read_queued(
     queued: &mut Vec<PartitionRead>,
-    (fetch, in_memory): (&FetchRequest<'_>, bool),
+    (fetch, delivery): (&FetchRequest<'_>, Delivery),
     params: ReadParams,
     part: &mut ShardPart,
     buffer_budget: &mut usize,
 ) {
-    runtime::all(queued.iter_mut().map(|read| read.read_disk(in_memory)).collect()).await;
+    runtime::all(queued.iter_mut().map(|read| read.read_disk(delivery)).collect()).await;
     for mut read in queued.drain(..) {
         let (first_piece, held) =
             (part.pieces.len(), read.pieces.iter().map(SharedBytes::held_bytes));
@@ -460,37 +515,6 @@ fn check_replica_fetch(
         hosted.on_fetched(shard, replica, params.token.number(), follower_offsets)?;
     }
     Ok(None)
-}
-
-/// The number of bytes that this partition may add, or `None` once the response is full.
-fn budget(requested: &FetchPartition<'_>, params: ReadParams, part: &ShardPart) -> Option<usize> {
-    let left = params.bytes_max.saturating_sub(part.bytes);
-    (left > 0 || part.bytes == 0)
-        .then(|| left.min(usize::try_from(requested.partition_max_bytes).unwrap_or(0)))
-}
-
-fn finish(
-    part: &mut ShardPart,
-    hosted: &Hosted,
-    fetch: &FetchRequest<'_>,
-    params: ReadParams,
-    index: u32,
-    result: FetchResult,
-    (first_piece, file): (usize, Option<FileRecords>),
-) {
-    let is_empty = part.pieces.len() == first_piece && file.is_none();
-    part.unpin_slabs(&hosted.log, first_piece);
-    part.push(index, result, first_piece);
-    file.into_iter().for_each(|file| part.add_file(file));
-    if fetch.isolation_level == READ_COMMITTED && !is_empty {
-        part.collect_aborted(&hosted.producers.borrow());
-    }
-    if params.wait && result.may_have_records() && (is_empty || fetch.min_bytes > 1) {
-        match fetch.replica_id {
-            0.. => hosted.wait_for_written(params.token),
-            _ => hosted.wait_for_records(params.token),
-        }
-    }
 }
 
 fn idle_follower(fetch: &FetchRequest<'_>, params: ReadParams) -> IdleFollower {

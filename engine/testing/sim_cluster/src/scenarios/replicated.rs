@@ -205,7 +205,6 @@ impl Run {
         };
         let member = |broker| {
             let disk = Disk::default();
-            disk.set_evictions(8);
             Member {
                 machine: world.add_machine(address_of(broker), disk.clone()),
                 disk,

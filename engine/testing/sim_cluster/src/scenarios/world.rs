@@ -102,7 +102,6 @@ impl Run {
         let mut random = Random::new(seed ^ 0x636c_7573_7465_7200);
         let mut world = World::new(random.next_u64());
         let disk = Disk::default();
-        disk.set_evictions(8);
         let broker = world.add_machine(BROKER, disk.clone());
         let ip = |number| IpAddr::V4(Ipv4Addr::new(192, 0, 2, 100 + number));
         let clients = (1..=CLIENTS).map(|n| world.add_machine(ip(n), Disk::default())).collect();
