@@ -174,22 +174,22 @@ impl Stream {
     }
 
     /// Sends the in-memory `pieces` interleaved with file ranges: each `(index, range)` in `files`
-    /// is sent just before `pieces[index]`. Both vectors are left empty.
+    /// is sent just before `pieces[index]`. `pieces` is left empty.
     ///
     /// # Errors
     /// As `Socket::send_file`.
     pub async fn send_with_files(
         &self,
         pieces: &mut Vec<SharedBytes>,
-        files: &mut Vec<(usize, FileRange)>,
+        files: &[(usize, FileRange)],
     ) -> io::Result<()> {
         let (mut rest, mut taken, mut next) = (pieces.drain(..), 0, Vec::new());
-        for (at, range) in files.drain(..) {
+        for (at, range) in files {
             next.extend(rest.by_ref().take(at - taken));
-            taken = at;
+            taken = *at;
             self.send(&mut next).await?;
             match self.tls {
-                None => self.socket.send_file(&range).await?,
+                None => self.socket.send_file(range).await?,
                 Some(_) => next.push(range.read().await?),
             }
         }

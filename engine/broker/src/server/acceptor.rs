@@ -3,8 +3,8 @@
 use crate::api::dispatch::start as start_request;
 use crate::network::connection_limits::{ConnectionPermit, Scope, address_limit, listener_limit};
 use crate::network::handoff::{ClientConnection, Moving, Permits};
-use crate::network::memory::HeldResponse;
 use crate::network::slots::Slot;
+use crate::server::pipeline::Unsent;
 use crate::server::revocation::Access;
 use crate::server::{connection, logins};
 use crate::shard::shard::{Message, Shard};
@@ -37,10 +37,10 @@ struct Peer {
     receives: Cell<u64>,
     /// The send in progress and its unacknowledged bytes at the last periodic check of all
     /// connections, and the number of consecutive checks in which neither has changed.
-    unread: Cell<(Option<u64>, i32, u64)>,
-    /// The memory that the connection's unsent responses, except fetch responses, hold in the
-    /// shard's response budget.
-    unsent: Rc<HeldResponse>,
+    unread: Cell<(Option<u64>, i32, u32)>,
+    unsent: Rc<Unsent>,
+    /// `connections.max.idle.ms` of the listener.
+    idle_max: Duration,
     access: Rc<Access>,
 }
 
@@ -51,16 +51,17 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// checks. Returning them every second doubled the page faults of a bulk load on a disk that stalls
 /// occasionally.
 const TRIM_SWEEPS: u64 = 10;
-/// A client that reads nothing for this many of the once-per-second connection checks is
-/// disconnected if response memory is short.
-const UNREAD_SWEEPS: u64 = 5;
+/// A client that reads nothing for this time is disconnected if it holds memory that is short.
+const UNREAD_MAX: Duration = Duration::from_secs(5);
+/// A fetch response with less memory than this is mostly ranges of files, and may stay unread.
+const FETCH_HEADER_BYTES: usize = 16 * 1024;
 /// A shard delays the close of at most this many rejected connections, because each takes a file.
 const DELAYED_MAX: usize = 32;
 
 impl Peer {
-    /// Whether the client has acknowledged no bytes of a pending send for `UNREAD_SWEEPS` periodic
-    /// connection checks. It must be called exactly once per check.
-    fn does_not_read(&self) -> bool {
+    /// The time for which the client has acknowledged no bytes of a pending send. It must be called
+    /// exactly once per periodic check.
+    fn unread_time(&self) -> Duration {
         let send = self.socket.pending_send();
         // A slow reader also takes long for one send, but acknowledges some bytes meanwhile.
         let left = send.map_or(0, |_| self.socket.unacknowledged_bytes());
@@ -68,7 +69,25 @@ impl Peer {
         let is_same = send.is_some() && (send, left) == (before, left_before);
         let looks = if is_same { looks + 1 } else { 0 };
         self.unread.set((send, left, looks));
-        looks >= UNREAD_SWEEPS
+        SWEEP_INTERVAL * looks
+    }
+
+    /// Closes the connection if its client has stopped reading, and is therefore idle or
+    /// `holds_short_memory`.
+    fn close_if_stalled(&self, holds_short_memory: bool) {
+        let unread = self.unread_time();
+        if unread >= UNREAD_MAX && holds_short_memory {
+            let address = self.socket.peer_address();
+            warning_of!(
+                address,
+                "Closed a connection that did not read its response while others waited for memory.",
+                peer = address.map_or_else(|| "?".to_owned(), |peer| peer.to_string()),
+                unread_seconds = unread.as_secs()
+            );
+            self.socket.shutdown();
+        } else if unread >= self.idle_max.max(SWEEP_INTERVAL) {
+            self.socket.shutdown();
+        }
     }
 }
 
@@ -107,10 +126,14 @@ impl Acceptor {
     }
 
     /// Starts to track a connection, and returns its number.
-    fn register(&self, shard: &Shard, socket: &Rc<Socket>) -> u64 {
+    fn register(&self, shard: &Shard, listener: usize, socket: &Rc<Socket>) -> u64 {
         let number = self.next.replace(self.next.get() + 1);
         let peer = Peer {
-            unsent: Rc::new(shard.budgets.responses.hold()),
+            unsent: Rc::new(Unsent {
+                fetches: shard.node.fetch_memory.hold(),
+                others: shard.budgets.responses.hold(),
+            }),
+            idle_max: shard.node.config.listener_limits[listener].idle_max,
             socket: Rc::clone(socket),
             receives: Cell::new(0),
             unread: Cell::default(),
@@ -153,7 +176,7 @@ impl Acceptor {
             }
             shard.request_counts().on_moved_here();
             let stream = stream.unpack(&shard.receive_pool);
-            let number = self.register(&shard, stream.socket());
+            let number = self.register(&shard, visitor.listener.into(), stream.socket());
             let (me, shard) = (Rc::clone(&self), Rc::clone(&shard));
             spawn(
                 async move { me.serve_connection(&shard, number, stream, visitor, places).await },
@@ -222,16 +245,11 @@ impl Acceptor {
                 if peer.receives.replace(receives) == receives {
                     peer.socket.interrupt();
                 }
-                if peer.does_not_read() && is_short && peer.unsent.bytes() > 0 {
-                    let address = peer.socket.peer_address();
-                    warning_of!(
-                        address,
-                        "Closed a connection that did not read its response while others waited \
-                         for memory.",
-                        unread_seconds = UNREAD_SWEEPS
-                    );
-                    peer.socket.shutdown();
-                }
+                let Unsent { fetches, others } = &*peer.unsent;
+                peer.close_if_stalled(
+                    is_short && others.bytes() > 0
+                        || fetches.bytes() >= FETCH_HEADER_BYTES && fetches.is_contended(),
+                );
             }
         }
     }
@@ -313,7 +331,7 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                         continue;
                     }
                 }
-                let number = acceptor.register(shard, &socket);
+                let number = acceptor.register(shard, listener, &socket);
                 let permits = (acquire_permits(shard, listener).await, of_address);
                 let (shard, acceptor) = (Rc::clone(shard), Rc::clone(acceptor));
                 spawn(async move {

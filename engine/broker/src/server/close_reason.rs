@@ -18,8 +18,10 @@ pub(super) enum CloseReason {
     SlowRequest(String),
     /// A large request held its memory for this time while it waited for earlier requests.
     BlockedRequest(Duration),
-    /// A segment changed while the kernel sent it.
+    /// A segment could not be sent as the start of the response had announced it.
     SegmentChanged,
+    /// A response that the client reads too slowly keeps a deleted segment on the disk.
+    SegmentDeleted,
     /// A handler or a failed authentication ended the connection with this text.
     Requested(String),
 }
@@ -40,7 +42,10 @@ impl fmt::Display for CloseReason {
                 time.as_secs()
             ),
             Self::SegmentChanged => {
-                out.write_str("a segment was truncated or became corrupt during a fetch")
+                out.write_str("a fetched segment was truncated, or is corrupt or unreadable")
+            }
+            Self::SegmentDeleted => {
+                out.write_str("the client did not read its records of a deleted segment in time")
             }
         }
     }

@@ -4,8 +4,8 @@
 //! `IN_FLIGHT_MAX` are in flight. None starts while the client leaves many response bytes unread,
 //! so backpressure reaches its socket.
 
+use crate::network::fetch_memory::Fetcher;
 use crate::network::handoff::ClientConnection;
-use crate::network::memory::HeldResponse;
 use crate::network::request::{Request, RequestPrincipal};
 use crate::network::shared_budget::HeldBytes;
 use crate::server::close_reason::CloseReason;
@@ -15,6 +15,7 @@ use crate::server::large_request::Large;
 use crate::server::logins;
 use crate::server::pipeline::InFlight;
 use crate::server::pipeline::Pipeline;
+use crate::server::pipeline::Unsent;
 use crate::server::pipeline::begin;
 use crate::server::pipeline::is_fetch;
 use crate::server::pipeline::respond;
@@ -42,6 +43,7 @@ use std::time::Duration;
 use transport::authenticator::{Login, Turn};
 use transport::{Protocol, Stream};
 use wire::ApiKey;
+use wire::fetch::FetchRequest;
 use wire::frame::PREFIX_BYTES;
 use wire::header::RequestHeader;
 
@@ -62,7 +64,7 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
     shard: &Rc<Shard>,
     stream: &Stream,
     ClientConnection { listener, login, unread, number, muted_until, .. }: ClientConnection,
-    unsent: Rc<HeldResponse>,
+    unsent: Rc<Unsent>,
     access: &Access,
     start: impl Fn(Rc<Shard>, ApiKey, Request) -> F,
 ) -> Option<(usize, ClientConnection)> {
@@ -88,6 +90,7 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
         start: &start,
         large: None,
         idle_since: None,
+        has_fetched: false,
         slice: Slice::begin(),
     };
     let ended = {
@@ -153,6 +156,8 @@ struct ReadHalf<'a, F, S> {
     /// The request that is being received, if it exceeds a receive chunk.
     large: Option<Large>,
     idle_since: Option<Nanos>,
+    /// Whether a first fetch has shown if the client is a consumer or a follower.
+    has_fetched: bool,
     slice: Slice,
 }
 
@@ -282,12 +287,19 @@ where
     }
 
     async fn start_request(
-        &self,
+        &mut self,
         key: ApiKey,
         request: Request,
         held: HeldBytes,
         to_wait: Option<HeldBytes>,
     ) {
+        if key == ApiKey::Fetch
+            && !std::mem::replace(&mut self.has_fetched, true)
+            && let Ok(fetch) = FetchRequest::read(request.body(), request.version)
+        {
+            let unsent = &self.pipeline.unsent.fetches;
+            unsent.set_for(Fetcher::of(&fetch), unsent.bytes());
+        }
         let charge = self.pipeline.throttling.begin(key, &request);
         // The request's future takes kilobytes, so it is created directly in its heap allocation.
         let mut future = self.pipeline.take_future_box();
@@ -440,7 +452,7 @@ where
         };
         let is_responding =
             !self.pipeline.waiting.borrow().is_empty() || self.pipeline.unsent_bytes() > 0;
-        // Responses and throttling also count as activity.
+        // Responses and throttling also count as activity. The acceptor ends a stalled send.
         if self.pipeline.has_sent.replace(false) || is_responding {
             self.idle_since = None;
             return Ok(false);

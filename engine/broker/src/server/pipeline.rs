@@ -15,6 +15,7 @@ use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
 use runtime::page_cache::FileRange;
+use runtime::timer;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -22,6 +23,7 @@ use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Poll;
+use std::time::Duration;
 use transport::Stream;
 use wire::ApiKey;
 
@@ -33,25 +35,32 @@ const UNSENT_BYTES_MAX: usize = 1024 * 1024;
 /// The approximate maximum number of buffers in one send.
 const SEND_PIECES_MAX: usize = 256;
 
+/// A response may keep a deleted segment on the disk for one to two of these intervals.
+const DELETED_CHECK_INTERVAL: Duration = Duration::from_secs(15);
+
 /// A request in progress. Its allocation is reused for later requests.
 pub(super) struct InFlight<F> {
     pub(super) future: Pin<Box<Option<F>>>,
     pub(super) outcome: Option<Outcome>,
-    /// The size of the response, once it is encoded.
+    /// The memory of the response, once it is encoded.
     pub(super) bytes: usize,
     pub(super) key: ApiKey,
     pub(super) request: Option<HeldBytes>,
     pub(super) charge: Option<Charge>,
 }
 
+/// The memory of a connection's responses that are encoded and not yet sent. The acceptor also
+/// reads it.
+pub(crate) struct Unsent {
+    pub(super) fetches: HeldFetch,
+    pub(super) others: HeldResponse,
+}
+
 pub(super) struct Pipeline<F> {
     pub(super) waiting: RefCell<VecDeque<InFlight<F>>>,
     spare: RefCell<Vec<Pin<Box<Option<F>>>>>,
     pub(super) changed: Notify,
-    /// The bytes of fetch responses that are encoded and not yet sent.
-    unsent_fetched: HeldFetch,
-    /// The bytes of all other unsent responses. The acceptor also reads this.
-    unsent: Rc<HeldResponse>,
+    pub(super) unsent: Rc<Unsent>,
     /// The number of fetches whose responses are not yet sent. The limit is one, because a client
     /// might never read the records of many.
     fetches: Cell<usize>,
@@ -122,16 +131,11 @@ impl<F: Future<Output = Outcome>> Pipeline<F> {
 }
 
 impl<F> Pipeline<F> {
-    pub(super) fn new(
-        shard: &Rc<Shard>,
-        unsent: Rc<HeldResponse>,
-        muted_until: Option<Nanos>,
-    ) -> Self {
+    pub(super) fn new(shard: &Rc<Shard>, unsent: Rc<Unsent>, muted_until: Option<Nanos>) -> Self {
         Self {
             waiting: RefCell::default(),
             spare: RefCell::default(),
             changed: Notify::default(),
-            unsent_fetched: shard.node.fetch_memory.hold(),
             unsent,
             fetches: Cell::new(0),
             joins: Cell::new(0),
@@ -161,7 +165,7 @@ impl<F> Pipeline<F> {
 
     /// Queues an outcome that is already complete.
     pub(super) fn push(&self, outcome: Outcome) {
-        let (key, bytes) = (ApiKey::SaslAuthenticate, outcome.bytes());
+        let (key, bytes) = (ApiKey::SaslAuthenticate, outcome.memory_bytes());
         self.change_unsent(key, |unsent| unsent + bytes);
         self.count(key, 1);
         let (future, outcome) = (self.take_future_box(), Some(outcome));
@@ -179,13 +183,13 @@ impl<F> Pipeline<F> {
     /// Changes the number of unsent bytes in the budget that responses of this API count against.
     fn change_unsent(&self, key: ApiKey, change: impl FnOnce(usize) -> usize) {
         match is_fetch(key) {
-            true => self.unsent_fetched.set(change(self.unsent_fetched.bytes())),
-            false => self.unsent.set(change(self.unsent.bytes())),
+            true => self.unsent.fetches.set(change(self.unsent.fetches.bytes())),
+            false => self.unsent.others.set(change(self.unsent.others.bytes())),
         }
     }
 
     pub(super) fn unsent_bytes(&self) -> usize {
-        self.unsent_fetched.bytes() + self.unsent.bytes()
+        self.unsent.fetches.bytes() + self.unsent.others.bytes()
     }
 
     /// Whether a request of this API must wait until earlier responses are sent.
@@ -238,7 +242,7 @@ impl<F: Future<Output = Outcome>> InFlight<F> {
             }
             self.future.as_mut().set(None);
             self.request = None;
-            self.bytes = outcome.bytes();
+            self.bytes = outcome.memory_bytes();
             pipeline.change_unsent(self.key, |unsent| unsent + self.bytes);
             self.outcome = Some(outcome);
         }
@@ -250,16 +254,21 @@ impl<F: Future<Output = Outcome>> InFlight<F> {
 async fn send(
     stream: &Stream,
     pieces: &mut Vec<SharedBytes>,
-    files: &mut Vec<(usize, FileRange)>,
+    files: &[(usize, FileRange)],
 ) -> Result<bool, CloseReason> {
     if files.is_empty() {
         return Ok(stream.send(pieces).await.is_ok());
     }
-    match Box::pin(stream.send_with_files(pieces, files)).await {
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            Err(CloseReason::SegmentChanged)
+    let (mut sending, mut had_deleted) = (Box::pin(stream.send_with_files(pieces, files)), false);
+    loop {
+        match timer::within(DELETED_CHECK_INTERVAL, sending.as_mut()).await {
+            Some(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+                return Err(CloseReason::SegmentChanged);
+            }
+            Some(sent) => return Ok(sent.is_ok()),
+            None if had_deleted => return Err(CloseReason::SegmentDeleted),
+            None => had_deleted = files.iter().any(|(_, range)| range.is_deleted()),
         }
-        sent => Ok(sent.is_ok()),
     }
 }
 
@@ -313,7 +322,8 @@ pub(super) async fn respond<F: Future<Output = Outcome>>(
         if !pieces.is_empty() {
             let began = clock::now();
             pipeline.is_sending.set(true);
-            let is_sent = send(stream, &mut pieces, &mut files).await;
+            let is_sent = send(stream, &mut pieces, &files).await;
+            files.clear();
             pipeline.is_sending.set(false);
             if !is_sent? {
                 return Ok(());

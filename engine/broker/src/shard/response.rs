@@ -33,13 +33,11 @@ impl Outcome {
         if files.is_empty() { Self::Respond(pieces) } else { Self::RespondWithFiles(pieces, files) }
     }
 
-    /// The size of the response in bytes.
-    pub(crate) fn bytes(&self) -> usize {
-        let sum = |pieces: &[SharedBytes]| pieces.iter().map(|piece| piece.len()).sum::<usize>();
+    /// The bytes of the response that are in memory.
+    pub(crate) fn memory_bytes(&self) -> usize {
         match self {
-            Self::Respond(pieces) => sum(pieces),
-            Self::RespondWithFiles(pieces, files) => {
-                sum(pieces) + files.iter().map(|(_, range)| range.len()).sum::<usize>()
+            Self::Respond(pieces) | Self::RespondWithFiles(pieces, _) => {
+                pieces.iter().map(|piece| piece.len()).sum()
             }
             Self::NoResponse | Self::Close(_) => 0,
         }

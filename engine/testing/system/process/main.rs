@@ -10,6 +10,7 @@ mod admin;
 mod answers;
 mod attacks;
 mod audit_log;
+mod backlogs;
 mod bad_input;
 mod balancing;
 mod bucket_replication;

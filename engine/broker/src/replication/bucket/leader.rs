@@ -7,6 +7,7 @@
 use super::limits::{FRAME_BYTES_MAX, Limits};
 use super::uploads;
 use crate::fetch::replica_sessions::is_full_scan;
+use crate::network::fetch_memory::Fetcher;
 use crate::network::request::Request;
 use crate::shard::response::Outcome;
 use crate::shard::shard::Shard;
@@ -67,7 +68,7 @@ pub(crate) async fn deliver(
     outcome: Outcome,
     may_upload: bool,
 ) -> Outcome {
-    let (bytes, limits) = (outcome.bytes(), Limits::of(&shard.node));
+    let (bytes, limits) = (outcome.memory_bytes(), Limits::of(&shard.node));
     shard.node.remote.transit.offered_bytes.fetch_add(bytes as u64, Relaxed);
     // The second bound keeps responses without records out of the bucket.
     let is_worthwhile = (limits.download_bytes_min().max(128)..=FRAME_BYTES_MAX).contains(&bytes);
@@ -76,7 +77,7 @@ pub(crate) async fn deliver(
         return outcome;
     }
     let held = shard.node.fetch_memory.hold();
-    held.set(bytes);
+    held.set_for(Fetcher::Follower, bytes);
     let (shared, started) = (frame.clone(), clock::now());
     let upload = shard.call(0, move |first| async move { uploads::join(&first, shared).await });
     let (extents, checksum) = runtime::both(upload, object_store::crc32c_of_pieces(frame)).await;
