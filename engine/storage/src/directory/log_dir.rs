@@ -75,6 +75,7 @@ impl Health {
 
     /// Whether a write or fsync has failed in the directory.
     #[must_use]
+    #[inline]
     pub fn is_offline(&self) -> bool {
         self.offline.load(Ordering::Relaxed)
     }
@@ -138,6 +139,8 @@ pub struct LogDir {
     /// Limits the bytes that this shard's logs in the directory have written without an fsync.
     pub(crate) sync_behind: Rc<SyncBehind>,
     pacer: Pacer,
+    /// Its reference count is the number of flushes without an fsync in progress, plus one.
+    pub(crate) writing: Rc<()>,
     /// Set when recovery of a log leaves data that may not be durable. `sync_recovered` clears it.
     pub(crate) needs_sync: Cell<bool>,
     /// Whether the last shutdown was unclean.
@@ -203,6 +206,7 @@ impl LogDir {
             corruptions: RefCell::default(),
             sync_behind: SyncBehind::new(),
             pacer: Pacer::default(),
+            writing: Rc::default(),
             needs_sync: Cell::new(false),
             was_unclean: Cell::new(false),
             files: Budget::new(OPEN_FILES_MAX),

@@ -27,6 +27,11 @@ const WRITE_PIECES_MAX: usize = 64;
 /// shared memory to their segment.
 const LAG_RETRY: Duration = Duration::from_secs(1);
 
+/// A write of fewer bytes than this to a segment is mostly padding and rewritten bytes.
+const SMALL_WRITE_BYTES: u32 = 2 * DISK_BLOCK_BYTES as u32;
+/// With this number of segment writes in progress, one journal write is faster than further ones.
+const CONCURRENT_WRITES: usize = 4;
+
 /// A guard for reading or replacing a side file, a small file next to the segments. It keeps the
 /// log from changing directories.
 struct SideFileGuard<'a>(&'a Log);
@@ -60,6 +65,7 @@ impl Log {
     pub async fn flush(&self, durable: bool) -> Result<Flushed, StorageError> {
         let home = self.home();
         let _flushing = durable.then(|| home.pacer().flushing());
+        let _writing = (!durable).then(|| Rc::clone(&home.writing));
         self.begin_flush().await;
         let mut result = self.flush_group(durable).await;
         if result.as_ref().is_err_and(StorageError::is_full) {
@@ -82,6 +88,31 @@ impl Log {
             }
         }
         self.end_flush(result).map(|()| self.flushed())
+    }
+
+    /// Whether a flush that needs no fsync should be durable anyway, because it is so small that
+    /// its part of a journal write costs less than a write of its own.
+    #[must_use]
+    pub fn prefers_journal(&self) -> bool {
+        let (state, home) = (self.state.borrow(), self.home());
+        if Rc::strong_count(&home.writing) <= CONCURRENT_WRITES {
+            return false;
+        }
+        let active = state.segments.len() - 1;
+        let is_within = |from: Reached, bytes: u32| {
+            from.segment == active
+                && (1..=bytes).contains(&(state.segments[active].end - from.position))
+        };
+        // On a full disk a write can succeed where an fsync has failed.
+        let was_full =
+            || state.sync_retry_at.0 > 0 && clock::now() < state.sync_retry_at + 5 * LAG_RETRY;
+        // A producer that waits for this flush must not wait for an fsync of the segment.
+        let may_sync = state.safe().offset == state.log_end
+            || !home.cache.lasts() && is_within(state.durable(), BULK_BYTES);
+        home.journal.is_some()
+            && is_within(state.on_disk(), SMALL_WRITE_BYTES)
+            && may_sync
+            && !was_full()
     }
 
     /// Notified after each flush or failure of this log. The owner of the log also notifies it
@@ -258,9 +289,9 @@ impl Log {
             LogPosition { segment: segment.base, position: from.position, offset: from.offset };
         let to = Reached { segment: index, position: segment.end, offset: state.log_end };
         let (kind, partition, end) = (EntryKind::Append, self.id, state.log_end);
-        let entry = Entry { kind, partition, at, end, len, crc: 0 };
         let mut bytes = self.home().shared_lists.borrow_mut().pop().unwrap_or_default();
         segment.share_cached(from.position, segment.end, &mut bytes);
+        let entry = Entry { kind, partition, at, end, len, crc: 0 };
         let behind = state.lags(self.write_factor(&state)).then_some(from);
         assert!(to.offset > from.offset, "bytes that are journaled hold records");
         let bytes_are_all = || bytes.iter().map(|piece| piece.len()).sum::<usize>() == len as usize;
@@ -299,6 +330,9 @@ impl Log {
                         "the journaled offset is at most the log end offset"
                     );
                     state.journaled = to;
+                    if state.has_memory_only_bytes() {
+                        state.kept_since = clock::now();
+                    }
                     Ok(true)
                 }
                 Journaled::NoRoom => Ok(false),

@@ -383,3 +383,40 @@ fn single_record_in_tail_cache_is_eventually_written_to_segment() {
     }
     broker.stop();
 }
+
+#[test]
+fn quiet_partitions_with_acks_1_share_their_disk_writes() {
+    const PARTITIONS: i32 = 50;
+    const ROUNDS: usize = 4;
+    for shared in ["auto", "none"] {
+        let mut broker = single_node(&[
+            "--weir.shards",
+            "1",
+            "--weir.tail.shared",
+            shared,
+            "--weir.metrics.listen=127.0.0.1:0",
+        ])
+        .start();
+        let (mut client, one) = (broker.client(), batch(1, 100));
+        client.create("t", PARTITIONS);
+        let writes = || crate::monitoring::sum(&broker.metrics(), "weir_io_writes_total");
+        let mut round = || {
+            let (before, all) = (writes(), Vec::from_iter((0..PARTITIONS).map(|p| (p, &*one))));
+            let frame = client.produce_frame("t", 1, &all);
+            client.send(&frame);
+            assert!(client.read_produce_response().unwrap().iter().all(|result| result.1 == 0));
+            eventually("the records reach the disk", || writes() > before);
+        };
+        // The first records create the segments.
+        round();
+        let before = writes();
+        (0..ROUNDS).for_each(|_| round());
+        let per_record = (writes() - before) / f64::from(PARTITIONS) / ROUNDS as f64;
+        assert!(per_record < 0.5, "weir.tail.shared={shared}: {per_record} writes per record");
+        broker.kill_and_restart();
+        assert_eq!(
+            crate::common::fetch_all(&mut broker.client(), PARTITIONS - 1, 0).0.len(),
+            ROUNDS + 1
+        );
+    }
+}
