@@ -3,7 +3,7 @@
 //! A CRC is the remainder of a polynomial division. Bit 31 of a `u32` is the coefficient of x^0,
 //! and bit 0 that of x^31.
 
-use model::crc32c;
+use model::crc32c::{self, times_x};
 use model::record_batch::CRC_COVERS_FROM;
 use std::cell::RefCell;
 
@@ -11,36 +11,11 @@ use std::cell::RefCell;
 pub(crate) const DERIVED_BYTES_MIN: usize = 256;
 /// The maximum number of bytes between two payloads of a batch whose CRC is derived.
 const GAP_BYTES_MAX: usize = 256;
-/// The Castagnoli polynomial without its term x^32.
-const POLYNOMIAL: u32 = 0x82f6_3b78;
 const ONE: u32 = 1 << 31;
-
-/// Element `k` is x to the power of the number of bits in 2^k bytes.
-const POWERS: [u32; 32] = {
-    let (mut powers, mut k) = ([ONE >> 8; 32], 1);
-    while k < 32 {
-        powers[k] = product(powers[k - 1], powers[k - 1]);
-        k += 1;
-    }
-    powers
-};
 
 thread_local! {
     /// The latest payload size, and `LinearMap::appending` for it.
     static APPENDING: RefCell<(usize, LinearMap)> = RefCell::default();
-}
-
-const fn times_x(value: u32) -> u32 {
-    (value >> 1) ^ ((value & 1) * POLYNOMIAL)
-}
-
-const fn product(mut left: u32, mut right: u32) -> u32 {
-    let mut sum = 0;
-    while left != 0 {
-        sum ^= (left >> 31) * right;
-        (left, right) = (left << 1, times_x(right));
-    }
-    sum
 }
 
 /// A function for which `f(a ^ b) == f(a) ^ f(b)`, stored as its results for each hex digit.
@@ -62,8 +37,7 @@ impl LinearMap {
     /// The function for which `crc(A B) == f(crc(A)) ^ crc(B)` if `B` has this number of bytes. It
     /// multiplies by x to the power of the number of bits in `B`.
     fn appending(bytes: usize) -> Self {
-        let powers = POWERS.iter().enumerate().filter(|(k, _)| bytes >> k & 1 == 1);
-        let mut products = [powers.fold(ONE, |factor, (_, power)| product(factor, *power)); 32];
+        let mut products = [crc32c::shifted(ONE, bytes as u32); 32];
         (1..32).for_each(|degree| products[degree] = times_x(products[degree - 1]));
         Self::of(|bit| products[bit.leading_zeros() as usize])
     }

@@ -2,7 +2,9 @@
 //! table of entries, followed by the entries' bytes. It does no I/O.
 
 use model::limits::DISK_BLOCK_BYTES;
-use model::{Offset, PartitionIndex, TopicId, TopicPartition, crc32c};
+use model::record_batch::CRC_COVERS_FROM;
+use model::{Offset, PartitionIndex, RecordBatch, TopicId, TopicPartition, crc32c};
+use runtime::buffer::SharedBytes;
 
 const MAGIC: &[u8; 8] = b"WEIRJRNL";
 /// The size of a journal frame's header, which precedes its table of entries.
@@ -164,6 +166,32 @@ impl Entry {
     }
 }
 
+/// The checksum of an `Append` entry of validated batches. It follows from the CRCs of the leading
+/// large batches, whose records it does not read again.
+pub(crate) fn checksum_of_batches(pieces: &[SharedBytes]) -> u32 {
+    /// A smaller batch is cheaper to read.
+    const DERIVED_BYTES_MIN: usize = 1024;
+    let (mut digest, mut known_bytes, mut derives) = (crc32c::Digest::default(), 0, true);
+    for piece in pieces {
+        while let Some(rest) = piece.get(known_bytes..).filter(|rest| !rest.is_empty()) {
+            let total = RecordBatch::total_bytes(rest).unwrap_or(0);
+            derives &= total >= DERIVED_BYTES_MIN && rest.len() >= CRC_COVERS_FROM;
+            if derives {
+                digest.update(&rest[..CRC_COVERS_FROM]);
+                digest.update_known(
+                    u32_at(rest, CRC_COVERS_FROM - 4),
+                    (total - CRC_COVERS_FROM) as u32,
+                );
+            } else {
+                digest.update(rest);
+            }
+            known_bytes += if derives { total } else { rest.len() };
+        }
+        known_bytes -= piece.len();
+    }
+    digest.finish()
+}
+
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_be_bytes(bytes[at..at + 4].try_into().expect("4 bytes"))
 }
@@ -287,6 +315,22 @@ impl Frame {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn derived_checksum_equals_that_of_the_bytes_however_they_are_split() {
+        let batch = |bytes| {
+            let mut builder = model::BatchBuilder::default();
+            builder.begin(0);
+            builder.push(0, None, Some(&vec![7; bytes]), &[]);
+            builder.finish(model::Compression::None).to_vec()
+        };
+        let bytes = SharedBytes::copy_of(&[1_000, 1_500, 10, 1_000].map(batch).concat());
+        for size in 1..=bytes.len() {
+            let piece = |at| bytes.slice(at..bytes.len().min(at + size));
+            let pieces = Vec::from_iter((0..bytes.len()).step_by(size).map(piece));
+            assert_eq!(checksum_of_batches(&pieces), crc32c::checksum(&bytes), "{size}");
+        }
+    }
     use model::limits::DISK_BLOCK_BYTES;
 
     fn frame(data: &[&[u8]]) -> Vec<u8> {

@@ -450,7 +450,8 @@ impl Journal {
                     let Carried { entry, bytes } =
                         rest.pop_front().expect("the queue is not empty");
                     data += len;
-                    state.entries.push(entry);
+                    let crc = bytes.as_deref().map_or(0, crc32c::checksum);
+                    state.entries.push(Entry { crc, ..entry });
                     state.pieces.extend(bytes);
                 }
                 let current = state.current.as_ref().expect("begun");
@@ -476,8 +477,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Submits an entry with its bytes. Resolves when they are durable, or when the journal cannot
-    /// make them so.
+    /// Submits an entry with its bytes and their checksum. Resolves when they are durable, or when
+    /// the journal cannot make them so.
     pub(crate) async fn append(&self, entry: Entry, pieces: &mut Vec<SharedBytes>) -> Journaled {
         let place = {
             let mut state = self.state.borrow_mut();
@@ -841,17 +842,6 @@ impl Journal {
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
         let current = state.current.as_ref().expect("begun");
-        let mut pieces = state.pieces.iter();
-        for entry in &mut state.entries {
-            let (mut crc, mut missing) = (crc32c::Digest::default(), entry.len as usize);
-            while missing > 0 {
-                let piece = pieces.next().expect("an entry has its bytes");
-                crc.update(piece);
-                missing -= piece.len();
-            }
-            entry.crc = if entry.len > 0 { crc.finish() } else { 0 };
-        }
-        assert!(pieces.next().is_none(), "every piece belongs to an entry");
         let id = FrameId {
             journal: state.start.id,
             sequence: current.sequence,

@@ -4,7 +4,7 @@
 
 use crate::directory::open_file::OpenFile;
 use crate::error::{ErrorScope, StorageError};
-use crate::journal::frame::{Entry, EntryKind, LogPosition};
+use crate::journal::frame::{Entry, EntryKind, LogPosition, checksum_of_batches};
 use crate::journal::journal::{Journal, Journaled};
 use crate::journal::known::BULK_BYTES;
 use crate::log::log::{Flushed, Log, LogState, Reached, block_floor, create_file, open_file};
@@ -291,7 +291,7 @@ impl Log {
         let (kind, partition, end) = (EntryKind::Append, self.id, state.log_end);
         let mut bytes = self.home().shared_lists.borrow_mut().pop().unwrap_or_default();
         segment.share_cached(from.position, segment.end, &mut bytes);
-        let entry = Entry { kind, partition, at, end, len, crc: 0 };
+        let entry = Entry { kind, partition, at, end, len, crc: checksum_of_batches(&bytes) };
         let behind = state.lags(self.write_factor(&state)).then_some(from);
         assert!(to.offset > from.offset, "bytes that are journaled hold records");
         let bytes_are_all = || bytes.iter().map(|piece| piece.len()).sum::<usize>() == len as usize;
