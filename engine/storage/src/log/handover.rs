@@ -86,6 +86,7 @@ impl ClosedSegment {
             lasting_from: None,
             last_block: self.last_block,
             boundary: self.end,
+            last_found: (self.base, 0).into(),
             began_ms: self.began_ms,
             first_timestamp: self.first_timestamp,
             appended_ms: self.appended_ms,

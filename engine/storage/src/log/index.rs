@@ -80,8 +80,10 @@ impl SegmentIndex {
     /// The last entry at or before a relative offset.
     #[must_use]
     pub fn entry_before(&self, relative: i64) -> Option<&IndexEntry> {
-        let after = self.entries.partition_point(|e| i64::from(e.relative_offset) <= relative);
-        after.checked_sub(1).map(|index| &self.entries[index])
+        let is_before = |entry: &IndexEntry| i64::from(entry.relative_offset) <= relative;
+        // A consumer that keeps up needs one of the last entries.
+        let recent = self.entries.iter().rev().take(4).find(|entry| is_before(entry));
+        recent.or_else(|| self.entries[..self.entries.partition_point(is_before)].last())
     }
 
     /// The entry from which to scan for the first batch that reaches `timestamp`.

@@ -16,7 +16,7 @@ use crate::journal::frame::{Entry, EntryKind, LogPosition};
 use crate::journal::known::BULK_BYTES;
 use crate::log::leader_epochs::LeaderEpochs;
 use crate::log::left_tails::label;
-use crate::log::segment::{LogSegment, Slab};
+use crate::log::segment::{Header, LogSegment, Slab};
 use model::limits::{DISK_BLOCK_BYTES, SLAB_BYTES};
 use model::record_batch::stored_prefix;
 use model::{LeaderEpoch, LogSettings, Offset, RecordBatch, TopicPartition};
@@ -380,6 +380,7 @@ impl Log {
 
     /// The log start offset.
     #[must_use]
+    #[inline]
     pub fn log_start(&self) -> Offset {
         self.state.borrow().log_start
     }
@@ -395,15 +396,16 @@ impl Log {
     #[must_use]
     pub fn is_dirty(&self, durable: bool) -> bool {
         let state = self.state.borrow();
+        if state.safe().offset < state.log_end {
+            return !state.offline;
+        }
         // A sync that a full disk prevented waits for its backoff. New appends are flushed, and
         // rejected, without delay.
         let needs_sync = durable
             && state.durable().offset < state.log_end
             && clock::now() >= state.sync_retry_at;
-        let is_new = state.safe().offset < state.log_end;
         let factor = self.write_factor(&state);
-        !state.offline
-            && (is_new || needs_sync || state.lags(factor) || state.is_memory_write_due(factor))
+        !state.offline && (needs_sync || state.lags(factor) || state.is_memory_write_due(factor))
     }
 
     /// The factor, from 1 to `WRITE_FACTOR_MAX`, that scales how many journaled or shared-memory
@@ -477,8 +479,9 @@ impl Log {
     /// Whether the log rejects appends, because it is deleted or a disk error took it or its
     /// directory offline.
     #[must_use]
+    #[inline]
     pub fn is_offline(&self) -> bool {
-        self.state.borrow().offline || self.is_deleted() || self.home().health.is_offline()
+        self.state.borrow().offline || self.is_deleted() || self.home.borrow().health.is_offline()
     }
 
     /// The leader epoch of the newest records, if there are any.
@@ -738,10 +741,11 @@ impl Log {
             return Some(ReadEnd { bytes: 0, end: offset });
         }
         let index = state.segment_of(offset);
-        let (start, first_bytes) = state.locate_cached(index, offset)?;
+        let (start, first) = state.locate_cached(index, offset)?;
+        state.segments[index].last_found.set((first.base_offset, start));
         let end = state.end_cached(index, below)?;
         assert!(start <= end, "the range starts at or before its end");
-        let wanted = bytes_max.max(first_bytes as usize).min((end - start) as usize);
+        let wanted = bytes_max.max(first.bytes as usize).min((end - start) as usize);
         let segment = &state.segments[index];
         segment.share_cached(start, start + wanted as u32, out);
         let is_whole = start + wanted as u32 == end;
@@ -884,13 +888,14 @@ impl LogState {
         self.segments.partition_point(|segment| segment.base <= offset).saturating_sub(1)
     }
 
-    /// The position and size of the batch that holds `offset`. It scans the cached headers from the
+    /// The position and header of the batch that holds `offset`. It scans the cached headers from the
     /// preceding index entry, or from the first cached batch.
-    fn locate_cached(&self, index: usize, offset: Offset) -> Option<(u32, u32)> {
+    fn locate_cached(&self, index: usize, offset: Offset) -> Option<(u32, Header)> {
         let segment = &self.segments[index];
         let floor = segment.index.as_ref().map_or(0, |i| i.floor(offset.since(segment.base)));
-        let mut position = floor;
-        if floor < segment.cached_from() {
+        let (last_offset, last_position) = segment.last_found.get();
+        let mut position = if last_offset <= offset { floor.max(last_position) } else { floor };
+        if position < segment.cached_from() {
             position = segment.boundary;
             if offset < segment.header_at(position)?.base_offset {
                 return None;
@@ -899,7 +904,7 @@ impl LogState {
         loop {
             let header = segment.header_at(position)?;
             if offset <= header.last_offset {
-                return Some((position, header.bytes));
+                return Some((position, header));
             }
             position += header.bytes;
         }

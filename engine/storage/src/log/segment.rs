@@ -9,6 +9,7 @@ use model::{Offset, RecordBatch};
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::lasting::LABEL_BYTES;
 use runtime::page_cache::{CachedFile, Revocation};
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -72,6 +73,9 @@ pub(crate) struct LogSegment {
     /// A batch boundary at or after the first cached byte. All batches from there on can be found
     /// in memory.
     pub(crate) boundary: u32,
+    /// The base offset and position of the batch that the last read of the cache has found. The
+    /// next search starts there, because the index lacks the batches that are not written yet.
+    pub(crate) last_found: Cell<(Offset, u32)>,
     /// The time of its first append, in milliseconds since the Unix epoch. For a recovered segment,
     /// it is the time of recovery.
     pub(crate) began_ms: i64,
@@ -131,6 +135,7 @@ impl LogSegment {
             lasting_from: None,
             last_block: Vec::new(),
             boundary: 0,
+            last_found: Cell::new((base, 0)),
             began_ms: i64::MAX,
             first_timestamp: None,
             appended_ms: None,
@@ -335,6 +340,11 @@ impl LogSegment {
 
     /// The index of the slab that holds a cached position.
     pub(crate) fn slab_index(&self, position: u32) -> usize {
-        self.slabs.partition_point(|slab| slab.end() <= position)
+        // Nearly all lookups concern the newest slabs, and a binary search would visit cold ones.
+        let is_before = |slab: &Slab| slab.end() <= position;
+        match self.slabs.iter().rev().take(4).position(is_before) {
+            Some(newer) => self.slabs.len() - newer,
+            None => self.slabs.partition_point(is_before),
+        }
     }
 }
