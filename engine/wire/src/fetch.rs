@@ -47,6 +47,8 @@ pub struct FetchRequest<'a> {
     pub rack_id: &'a str,
     /// Whether the response to a follower may travel through the bucket.
     pub through_bucket: ThroughBucket,
+    /// The number of partitions that the request lists.
+    pub partition_count: usize,
     topics: Reader<'a>,
     forgotten: Reader<'a>,
     version: i16,
@@ -131,12 +133,15 @@ impl<'a> FetchRequest<'a> {
             session_epoch,
             rack_id: "",
             through_bucket: ThroughBucket::No,
+            partition_count: 0,
             topics: reader,
             forgotten: reader,
             version,
         };
         let mut walk = request.walk()?;
-        while walk.next_partition()?.is_some() {}
+        while walk.next_partition()?.is_some() {
+            request.partition_count += 1;
+        }
         let mut reader = walk.reader;
         request.forgotten = reader;
         let flexible = version >= 12;
@@ -188,10 +193,7 @@ impl<'a> FetchRequest<'a> {
 
     /// The partitions in request order.
     pub fn partitions(&self) -> impl Iterator<Item = FetchPartition<'a>> + use<'a> {
-        let mut walk = self.walk().expect("validated when the message was decoded");
-        std::iter::from_fn(move || {
-            walk.next_partition().expect("validated when the message was decoded")
-        })
+        self.walk().expect(WALKED)
     }
 
     /// Visits the partitions that the request removes from its fetch session.
@@ -228,8 +230,18 @@ struct Walk<'a> {
     in_topic: bool,
 }
 
+impl<'a> Iterator for Walk<'a> {
+    type Item = FetchPartition<'a>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        self.next_partition().expect(WALKED)
+    }
+}
+
 impl<'a> Walk<'a> {
-    fn next_partition(&mut self) -> Result<Option<FetchPartition<'a>>, WireError> {
+    /// Reads topic headers until one has partitions. Returns false at the end of the list.
+    fn next_topic(&mut self) -> Result<bool, WireError> {
         let (version, flexible) = (self.version, self.version >= 12);
         let reader = &mut self.reader;
         while self.partitions_left == 0 {
@@ -237,22 +249,34 @@ impl<'a> Walk<'a> {
                 reader.skip_tags(flexible)?;
             }
             if self.topics_left == 0 {
-                return Ok(None);
+                return Ok(false);
             }
             self.topics_left -= 1;
             self.topic = topic_ref(reader, version)?;
             self.partitions_left = reader.count(flexible)?.unwrap_or(0);
             self.in_topic = true;
         }
+        Ok(true)
+    }
+
+    /// A fetch walks its partitions several times. Inlining lets each walk skip the fields that it
+    /// does not use.
+    #[inline(always)]
+    fn next_partition(&mut self) -> Result<Option<FetchPartition<'a>>, WireError> {
+        if self.partitions_left == 0 && !self.next_topic()? {
+            return Ok(None);
+        }
         self.partitions_left -= 1;
+        let (mut reader, version) = (self.reader, self.version);
+        let epoch = |epoch: i32| (epoch != -1).then_some(LeaderEpoch(epoch));
         let partition = reader.i32()?;
-        let encoding = Version { number: version, flexible };
-        let current_leader_epoch = if version >= 9 { Field::read(reader, encoding)? } else { None };
+        let current_leader_epoch = if version >= 9 { epoch(reader.i32()?) } else { None };
         let fetch_offset = reader.i64()?;
-        let last_fetched_epoch = if version >= 12 { Field::read(reader, encoding)? } else { None };
+        let last_fetched_epoch = if version >= 12 { epoch(reader.i32()?) } else { None };
         let log_start_offset = if version >= 5 { reader.i64()? } else { -1 };
         let partition_max_bytes = reader.i32()?;
-        reader.skip_tags(flexible)?;
+        self.reader = reader;
+        self.reader.skip_tags(version >= 12)?;
         Ok(Some(FetchPartition {
             topic: self.topic,
             partition,
@@ -460,6 +484,7 @@ fn count_included_topics(
     included
 }
 
+#[inline]
 fn put_result(
     out: &mut Vec<u8>,
     version: i16,
@@ -667,6 +692,7 @@ fn sessionless(version: i16, limits: FetchLimits) -> FetchRequest<'static> {
         session_epoch: FINAL_EPOCH,
         rack_id: "",
         through_bucket: ThroughBucket::No,
+        partition_count: 0,
         topics: Reader::new(&[]),
         forgotten: Reader::new(&[]),
         version,

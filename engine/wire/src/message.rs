@@ -24,8 +24,11 @@ impl TaggedFields {
     }
 
     /// Appends the collected fields to `out` if the encoding is flexible.
+    #[inline]
     pub(crate) fn finish(&self, out: &mut Vec<u8>, flexible: bool) {
-        if flexible {
+        if flexible && self.count == 0 {
+            out.push(0);
+        } else if flexible {
             put_unsigned(out, self.count);
             out.extend_from_slice(&self.bytes);
         }

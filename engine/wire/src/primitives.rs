@@ -41,12 +41,14 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// `Truncated`.
+    #[inline]
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], WireError> {
         let (taken, rest) = self.bytes.split_at_checked(len).ok_or(WireError::Truncated)?;
         self.bytes = rest;
         Ok(taken)
     }
 
+    #[inline]
     fn array<const N: usize>(&mut self) -> Result<[u8; N], WireError> {
         Ok(self.take(N)?.try_into().expect("took N bytes"))
     }
@@ -79,6 +81,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// `Truncated`.
+    #[inline]
     pub fn i32(&mut self) -> Result<i32, WireError> {
         Ok(i32::from_be_bytes(self.array()?))
     }
@@ -87,6 +90,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// `Truncated`.
+    #[inline]
     pub fn i64(&mut self) -> Result<i64, WireError> {
         Ok(i64::from_be_bytes(self.array()?))
     }
@@ -185,8 +189,19 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// `Count`, `Varint`.
+    #[inline]
     pub fn skip_tags(&mut self, flexible: bool) -> Result<(), WireError> {
-        self.tags(flexible, |_, _| Ok(()))
+        match self.bytes {
+            _ if !flexible => {}
+            [0, rest @ ..] => self.bytes = rest,
+            _ => return self.skip_present_tags(),
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn skip_present_tags(&mut self) -> Result<(), WireError> {
+        self.tags(true, |_, _| Ok(()))
     }
 
     /// Calls `read` with the tag and bytes of each tagged field at the end of a struct, if the
@@ -244,6 +259,7 @@ fn allocated(bytes: usize) -> usize {
 }
 
 /// Appends an array length, as an int32 or in the compact encoding. `None` is null.
+#[inline]
 pub fn put_count(out: &mut Vec<u8>, count: Option<usize>, flexible: bool) {
     if flexible {
         put_unsigned(out, count.map_or(0, |count| count as u64 + 1));

@@ -315,7 +315,7 @@ impl FetchSessions {
     ) -> i32 {
         self.evict_if_slots_are_taken();
         let mut sessions = self.sessions.borrow_mut();
-        let partitions = fetch.partitions().count();
+        let partitions = fetch.partition_count;
         if held(&sessions) + partitions > SHARD_PARTITIONS_MAX {
             sessions.retain(|_, session| clock::now() < session.last_used + EVICTION_AGE);
         }

@@ -79,7 +79,7 @@ impl ShardPart {
     /// Whether these results suffice to send the fetch response, regardless of what other shards
     /// return.
     pub(crate) fn is_enough(&self, min_bytes: i32) -> bool {
-        self.is_urgent() || self.bytes as i64 >= i64::from(min_bytes)
+        self.bytes as i64 >= i64::from(min_bytes) || self.failed || self.respond_now
     }
 
     /// Summarizes the response for the decision whether to delay the consumer's next fetch (the
@@ -312,6 +312,7 @@ impl ShardPart {
             self.aborted.len() as u32;
     }
 
+    #[inline]
     pub(crate) fn push(&mut self, index: u32, mut result: FetchResult, first_piece: usize) {
         let range = first_piece..self.pieces.len();
         result.records_bytes = self.pieces[range.clone()].iter().map(|piece| piece.len()).sum();

@@ -2,7 +2,7 @@
 
 use metadata::image::{MetadataImage, TopicImage};
 use metadata::shared_map::SharedMap;
-use model::TopicPartition;
+use model::{ErrorCode, PartitionIndex, TopicPartition, TopicRef};
 use std::sync::Arc;
 
 /// A partition's shard among the first `shards`. Consecutive partitions go to consecutive shards,
@@ -65,6 +65,53 @@ impl RoutedImage {
 
     pub(crate) fn owner(&self, topic: &TopicImage, id: TopicPartition) -> usize {
         self.placement.owner(id, topic.is_internal())
+    }
+
+    pub(crate) fn router(&self) -> Router<'_> {
+        Router { image: self, last: None, is_on_first: false }
+    }
+}
+
+/// Finds the owners of a request's partitions. Consecutive partitions of a topic share its lookup.
+pub(crate) struct Router<'a> {
+    image: &'a RoutedImage,
+    /// The last topic, as the request names it, with its number of partitions.
+    last: Option<(TopicRef<'a>, &'a TopicImage, usize)>,
+    /// Whether shard 0 owns all partitions of that topic.
+    is_on_first: bool,
+}
+
+impl<'a> Router<'a> {
+    /// The ID of a partition, and the shard that owns it.
+    #[inline(always)]
+    pub(crate) fn route(
+        &mut self,
+        named: TopicRef<'a>,
+        partition: i32,
+    ) -> Result<(TopicPartition, usize), ErrorCode> {
+        let is_named = |last| match (last, named) {
+            (TopicRef::Name(last), TopicRef::Name(name)) => std::ptr::eq(last, name),
+            (TopicRef::Id(last), TopicRef::Id(id)) => last == id,
+            _ => false,
+        };
+        let topic = match self.last {
+            Some((last, topic, count)) if is_named(last) && (partition as usize) < count => topic,
+            _ => self.look_up(named, partition)?,
+        };
+        let id = TopicPartition { topic_id: topic.id, partition: PartitionIndex(partition) };
+        Ok((id, if self.is_on_first { 0 } else { self.image.owner(topic, id) }))
+    }
+
+    fn look_up(
+        &mut self,
+        named: TopicRef<'a>,
+        partition: i32,
+    ) -> Result<&'a TopicImage, ErrorCode> {
+        let (topic, _) = self.image.resolve(named, partition)?;
+        let Placement { active, pending, .. } = &*self.image.placement;
+        self.is_on_first = *active == 1 && pending.is_empty() && !topic.is_internal();
+        self.last = Some((named, topic, topic.partitions.len()));
+        Ok(topic)
     }
 }
 

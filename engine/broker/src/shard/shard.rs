@@ -121,7 +121,7 @@ pub(crate) struct Shard {
     pub(crate) security_watch: SecurityWatch,
     /// The open replicas. Every batch needs a lookup, which with thousands of partitions costs two
     /// cache misses in a hash map and five in a tree.
-    pub(super) hosted: RefCell<FxHashMap<TopicPartition, Rc<HostedPartition>>>,
+    pub(crate) hosted: RefCell<FxHashMap<TopicPartition, Rc<HostedPartition>>>,
     pub(crate) hosted_changes: HostedChanges,
     pub(crate) logs: LogManager,
     pub(super) cache: Rc<TailCache>,
@@ -291,6 +291,7 @@ impl Shard {
     }
 
     /// This shard's open replica of a partition, in any role.
+    #[inline]
     pub(crate) fn replica(&self, partition: TopicPartition) -> Option<Rc<HostedPartition>> {
         self.hosted.borrow().get(&partition).cloned()
     }

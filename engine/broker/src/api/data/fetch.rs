@@ -269,10 +269,13 @@ async fn gather(
         fetch.partitions().filter(|_| fetch.replica_id < 0).map(|requested| requested.topic);
     let image =
         shard.routed(authorizer.authorized_image(Arc::clone(&unfiltered), Operation::Read, topics));
-    let mut owners = 0u64;
-    for (index, requested) in fetch.partitions().enumerate() {
-        match image.resolve(requested.topic, requested.partition) {
-            Ok((topic, id)) => owners |= 1 << (image.owner(topic, id) % 64),
+    let (mut owners, mut router) = (0u64, image.router());
+    let mut partitions = fetch.partitions();
+    // `enumerate` would keep the compiler from inlining the decoder.
+    for index in 0.. {
+        let Some(requested) = partitions.next() else { break };
+        match router.route(requested.topic, requested.partition) {
+            Ok((_, owner)) => owners |= 1 << (owner % 64),
             Err(error) => {
                 let error = match fetch.replica_id {
                     0.. => error,
@@ -283,7 +286,7 @@ async fn gather(
                         error,
                     ),
                 };
-                part.push(index as u32, FetchResult::refused(error), 0);
+                part.push(index, FetchResult::refused(error), 0);
             }
         }
     }
@@ -495,7 +498,7 @@ fn respond(
     session: Option<SessionRole>,
     part: &mut ShardPart,
 ) -> Outcome {
-    let partitions = if head.error == ErrorCode::None { fetch.partitions().count() } else { 0 };
+    let partitions = if head.error == ErrorCode::None { fetch.partition_count } else { 0 };
     put_in_order(part, partitions);
     let ShardPart { entries, others, order, cuts, aborted, .. } = part;
     let order = &*order;

@@ -11,12 +11,13 @@ use crate::partitions::hosted_partition::{IdleFollower, Role};
 use crate::remote_storage::reads;
 use crate::replication::leader_throttle;
 use crate::replication::replica_selector;
-use crate::shard::placement::RoutedImage;
+use crate::shard::placement::{RoutedImage, Router};
 use crate::shard::shard::Shard;
 use config::logging::event;
 use model::ErrorCode::NotLeaderOrFollower;
 use model::{BrokerId, ErrorCode, Offset, TopicPartition};
 use runtime::buffer::SharedBytes;
+use std::hint::black_box;
 use std::rc::Rc;
 use storage::{Delivery, FetchBounds, FetchRead};
 use wire::fetch::{EpochEnd, FetchPartition, FetchRequest, FetchResult};
@@ -27,6 +28,9 @@ const EXTRA_BUFFER_BYTES: usize = 1024 * 1024;
 
 /// The number of partitions that one fetch reads from disk in parallel on a shard.
 const READS_AT_A_TIME: usize = 12;
+
+/// The number of partitions that a wide fetch prefetches at a time.
+const PREFETCHED: usize = 32;
 
 /// The parameters of one shard's read for a fetch.
 #[derive(Clone, Copy)]
@@ -53,11 +57,11 @@ impl ReadParams {
 /// An upper bound on the bytes that this shard could return for a fetch if only the per-partition
 /// limits applied.
 fn demand(shard: &Shard, image: &RoutedImage, fetch: &FetchRequest<'_>) -> usize {
-    let has_records = |requested: &FetchPartition<'_>| {
-        let hosted = owned(shard, image, fetch, requested).and_then(|(_, hosted)| hosted);
+    let mut router = image.router();
+    let behind = fetch.partitions().filter(|requested| {
+        let hosted = owned(shard, &mut router, fetch, requested).and_then(|(_, hosted)| hosted);
         hosted.is_some_and(|hosted| Offset(requested.fetch_offset) < hosted.log.log_end())
-    };
-    let behind = fetch.partitions().filter(has_records);
+    });
     behind.map(|requested| usize::try_from(requested.partition_max_bytes).unwrap_or(0)).sum()
 }
 
@@ -86,9 +90,16 @@ pub(super) fn read_cached(
     part: &mut ShardPart,
 ) -> bool {
     let (before, memory_max) = (part.mark(), params.memory_max(shard, fetch));
-    for (index, requested) in fetch.partitions().enumerate() {
+    let mut router = image.router();
+    let (mut partitions, mut ahead) = (fetch.partitions(), (fetch.partitions(), image.router()));
+    for index in 0.. {
+        let Some(requested) = partitions.next() else { break };
+        if index % PREFETCHED == 0 && fetch.partition_count > 4 * PREFETCHED {
+            prefetch(shard, &mut ahead);
+        }
         let first_piece = part.pieces.len();
-        match start_read(shard, image, (fetch, &requested, index), (params, memory_max), part) {
+        match start_read(shard, &mut router, (fetch, &requested, index), (params, memory_max), part)
+        {
             Started::Finished => {}
             Started::Cached(read, bytes)
                 if bytes == 0
@@ -107,6 +118,31 @@ pub(super) fn read_cached(
     true
 }
 
+/// Loads the state of the next partitions into the CPU's cache. Their reads would each wait for a
+/// chain of cache misses, whereas the misses of these short loops overlap.
+fn prefetch<'a>(
+    shard: &Shard,
+    (partitions, router): &mut (impl Iterator<Item = FetchPartition<'a>>, Router<'a>),
+) {
+    let mut ids = [None; PREFETCHED];
+    for id in &mut ids {
+        let Some(requested) = partitions.next() else { break };
+        *id = router
+            .route(requested.topic, requested.partition)
+            .ok()
+            .filter(|(_, owner)| *owner == shard.id());
+    }
+    let all = shard.hosted.borrow();
+    let found = ids.map(|id| all.get(&id?.0));
+    for hosted in found.iter().flatten() {
+        let high_watermark = hosted.leader.borrow().high_watermark();
+        black_box((Rc::strong_count(hosted), hosted.role(), hosted.tier.start(), high_watermark));
+    }
+    for hosted in found.iter().flatten() {
+        black_box((hosted.log.is_offline(), hosted.log.log_start()));
+    }
+}
+
 /// The state of one partition's read after the steps that need no disk.
 enum Started {
     /// The partition belongs to another shard, or its result has been added.
@@ -123,14 +159,14 @@ enum Started {
 
 /// Validates the fetch of one partition, and reads its records if they are in memory.
 #[inline(always)]
-fn start_read(
+fn start_read<'a>(
     shard: &Shard,
-    image: &RoutedImage,
-    (fetch, requested, index): (&FetchRequest<'_>, &FetchPartition<'_>, usize),
+    router: &mut Router<'a>,
+    (fetch, requested, index): (&FetchRequest<'_>, &FetchPartition<'a>, usize),
     (params, memory_max): (ReadParams, usize),
     part: &mut ShardPart,
 ) -> Started {
-    let Some((id, hosted)) = owned(shard, image, fetch, requested) else {
+    let Some((id, hosted)) = owned(shard, router, fetch, requested) else {
         return Started::Finished;
     };
     let Some(hosted) = hosted else {
@@ -143,6 +179,12 @@ fn start_read(
     };
     let (result, below) = check_partition(shard, &hosted, requested, fetch, params, part);
     let offset = Offset(requested.fetch_offset);
+    if offset >= below {
+        // Most partitions of a wide fetch have nothing new.
+        part.push(index as u32, result, part.pieces.len());
+        wait_unless_enough(&hosted, part, fetch, params);
+        return Started::Finished;
+    }
     let limit = |max: usize, used: usize| {
         let (left, wanted) = (max.saturating_sub(used), requested.partition_max_bytes.max(0));
         // The first batch of a response is returned whatever its size.
@@ -162,7 +204,7 @@ fn start_read(
         read.finish_remote(shard, part, fetch, params);
         return Started::Finished;
     }
-    if bytes_max.is_none() || offset >= below {
+    if bytes_max.is_none() {
         return Started::Cached(read, 0);
     }
     let log = &read.hosted.log;
@@ -292,18 +334,25 @@ impl PartitionRead {
             part.add_file(file);
         }
         // An empty response still waits, for example for a download, or its client would spin.
-        if self.found.end < self.bounds.below && part.bytes > 0 {
-            part.respond_now = true;
-        } else if params.wait
-            && self.result.may_have_records()
-            && (!has_records || fetch.min_bytes > 1)
-        {
-            match fetch.replica_id {
-                0.. => self.hosted.wait_for_written(params.token),
-                _ => self.hosted.wait_for_records(params.token),
-            }
-        }
+        part.respond_now |= self.found.end < self.bounds.below && part.bytes > 0;
+        wait_unless_enough(&self.hosted, part, fetch, params);
         has_records
+    }
+}
+
+/// Registers the fetch with a partition, unless the results so far already end its wait.
+#[inline(always)]
+fn wait_unless_enough(
+    hosted: &Hosted,
+    part: &ShardPart,
+    fetch: &FetchRequest<'_>,
+    params: ReadParams,
+) {
+    if params.wait && !part.is_enough(fetch.min_bytes) {
+        match fetch.replica_id {
+            0.. => hosted.wait_for_written(params.token),
+            _ => hosted.wait_for_records(params.token),
+        }
     }
 }
 
@@ -332,6 +381,7 @@ pub(super) async fn read_with_disk(
     // Even a few records pin the whole buffer that was read to find them.
     let mut buffer_budget = 2 * memory_max + EXTRA_BUFFER_BYTES;
     let mut queued: Vec<PartitionRead> = Vec::new();
+    let mut router = image.router();
     for (index, requested) in fetch.partitions().enumerate() {
         let wanted = usize::try_from(requested.partition_max_bytes).unwrap_or(0);
         let reserved: usize = queued.iter().map(|read| read.bounds.bytes_max).sum();
@@ -343,7 +393,8 @@ pub(super) async fn read_with_disk(
             read_queued(&mut queued, (fetch, delivery), params, part, &mut buffer_budget).await;
         }
         let first_piece = part.pieces.len();
-        match start_read(shard, image, (fetch, &requested, index), (params, memory_max), part) {
+        match start_read(shard, &mut router, (fetch, &requested, index), (params, memory_max), part)
+        {
             Started::Finished | Started::Deferred => {}
             Started::NeedsDisk(read) if buffer_budget > 0 => queued.push(read),
             Started::NeedsDisk(read) | Started::Cached(read, _) => {
@@ -375,22 +426,24 @@ async fn read_queued(
 
 type Hosted = Rc<crate::partitions::hosted_partition::HostedPartition>;
 
-fn owned(
+#[inline(always)]
+fn owned<'a>(
     shard: &Shard,
-    image: &RoutedImage,
+    router: &mut Router<'a>,
     fetch: &FetchRequest<'_>,
-    requested: &FetchPartition<'_>,
+    requested: &FetchPartition<'a>,
 ) -> Option<(TopicPartition, Option<Hosted>)> {
-    let (topic, id) = image.resolve(requested.topic, requested.partition).ok()?;
+    let (id, owner) = router.route(requested.topic, requested.partition).ok()?;
     let hosted = || match fetch.may_read_followers() {
         true => shard.replica(id),
         false => shard.hosted(id),
     };
-    (image.owner(topic, id) == shard.id()).then(|| (id, hosted()))
+    (owner == shard.id()).then(|| (id, hosted()))
 }
 
 /// Validates the fetch of one partition. Returns its result without records, and the exclusive
 /// upper bound of the offsets that may be read.
+#[inline(always)]
 fn check_partition(
     shard: &Shard,
     hosted: &Hosted,
