@@ -6,6 +6,7 @@ pub(crate) mod aborted_spans;
 mod background_sync;
 pub mod cache_budget;
 pub(crate) mod compact;
+mod compacted_offsets;
 mod extents;
 pub(crate) mod flush;
 pub mod handover;

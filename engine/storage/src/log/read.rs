@@ -122,6 +122,7 @@ impl Log {
         Ok(ReadEnd { bytes: total, end: offset })
     }
 
+    /// Long: one scan, whose steps share its position.
     async fn read_disk_once(
         &self,
         via: Via,
@@ -141,7 +142,9 @@ impl Log {
         let (mut window, size) =
             (self.window_from(index, start, bytes_max), (end - start) as usize);
         loop {
-            let bytes = self.read_window_via(via, index, start, window.min(size)).await?;
+            window = self.to_whole_intervals(index, start, window.min(size));
+            let bytes = self.read_window_via(via, index, start, window).await?;
+            let bytes = bytes.slice(0..self.bytes_with_intact_offsets(index, start, &bytes));
             let (mut at, mut first, mut stop) = (0, None, 0);
             let (mut has_records, mut next, mut due) = (false, offset, due);
             while let Some(total) = RecordBatch::total_bytes(&bytes[at..]) {
@@ -177,9 +180,12 @@ impl Log {
                 }
                 at += total;
                 stop = at;
+                if first.is_some_and(|(first_at, _)| stop - first_at >= bytes_max) {
+                    break;
+                }
             }
             let Some((first_at, first_total)) = first else {
-                if bytes.len() >= size {
+                if bytes.len() >= size || bytes.len() < window {
                     return Err(corrupt_at(at));
                 }
                 // The batch is larger than the window, or the window ended before it.
@@ -286,7 +292,8 @@ impl Log {
         }
         let file = self.cached_file(index).await?;
         let read = file.file().read_at(self.read_buffer(len), u64::from(position), len).await;
-        self.finish_read(index, position, len, read)
+        // A file that has lost its end still has the batches before that.
+        self.finish_read(index, position, *read.0.as_ref().unwrap_or(&len), read)
     }
 
     pub(super) async fn cached_file(

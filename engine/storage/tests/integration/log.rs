@@ -812,3 +812,44 @@ fn thousand_small_durable_flushes_take_few_journal_frames() {
         }
     });
 }
+
+#[test]
+fn corrupt_base_offset_in_a_compacted_segment_is_never_served() {
+    let disk = Disk::default();
+    simulate(&disk, async {
+        let (home, found) = start(&TailCache::new(0)).await;
+        let (log, mut builder) = (reopened(&home, &found).await.unwrap(), BatchBuilder::default());
+        // Compaction keeps every fourth batch.
+        for number in 0..100 {
+            builder.begin(0);
+            builder.push(
+                0,
+                Some(&[if number % 4 == 0 { number } else { 1 }]),
+                Some(&[7; 5_000]),
+                &[],
+            );
+            append(&log, builder.finish(Compression::None)).await;
+            while log.is_dirty(true) {
+                log.flush(true).await.unwrap();
+            }
+        }
+        compact_at(&log, 0).await;
+        let is_segment = |path: &PathBuf| path.extension().is_some_and(|it| it == "log");
+        let path = disk.files().into_iter().map(|(path, _)| path).find(is_segment).unwrap();
+        let intact = runtime::fs::read(&path).await.unwrap();
+        let batch_bytes = RecordBatch::total_bytes(&intact).unwrap();
+        // The offset moves into a gap, or past later batches. Batch 16 is after the last index entry.
+        for (batch, bit) in [(1, 1), (2, 32), (6, 2), (9, 1), (13, 8), (16, 8)] {
+            let (position, mut served, mut offset) =
+                (batch * batch_bytes + 7, Vec::new(), Offset(0));
+            disk.scribble(&path, position as u64, &[intact[position] ^ bit]);
+            while let Ok(bytes) = read(&log, offset, log.log_end()).await {
+                offset = RecordBatch::split_first(&bytes).unwrap().0.last_offset().plus(1);
+                served.extend(bytes);
+                assert!(intact.starts_with(&served), "batch {batch}");
+            }
+            assert!(served.len() + 7 * batch_bytes > position && log.is_corrupt(), "batch {batch}");
+            disk.scribble(&path, position as u64, &[intact[position]]);
+        }
+    });
+}

@@ -282,3 +282,13 @@ fn without_direct_io_every_fetch_copies_its_records() {
         }
     });
 }
+
+#[test]
+fn segment_that_has_lost_its_end_serves_the_batches_before_it() {
+    with_real_log(false, async |log| {
+        assert_eq!(consume(log, 0, 1).await, [0]);
+        let file = std::fs::File::options().write(true).open(first_segment(log)).unwrap();
+        file.set_len(55_000).unwrap();
+        assert_eq!(consume(log, 0, BATCHES).await, [0, 1, 2, 3, 4]);
+    });
+}
