@@ -28,6 +28,7 @@ pub mod scrub;
 pub(crate) mod segment;
 pub(crate) mod segment_files;
 pub mod tail_cache;
+mod tail_read;
 pub(crate) mod timestamps;
 pub(crate) mod truncate;
 pub(crate) mod verifier;
