@@ -110,11 +110,16 @@ fn still_serves(broker: &Broker, batches: usize) {
 }
 
 /// Asserts that clients that finally read get complete and valid responses, wherever the broker
-/// kept the data in the meantime.
-fn assert_responses_intact(stuck: &mut [Client]) {
+/// kept the data in the meantime. Only a shortage of memory may have ended their connections.
+fn assert_responses_intact(broker: &Broker, stuck: &mut [Client]) {
+    let mut responses = 0;
     for client in stuck {
         for _ in 0..40 {
-            let response = client.receive().expect("a response to each request");
+            let Some(response) = client.receive() else {
+                broker.wait_for_log(&["did not read its response while others waited"]);
+                break;
+            };
+            responses += 1;
             let mut batches = 0;
             read_response(body(&response, ApiKey::Fetch, 12), 12, |fetched| {
                 let mut rest = fetched.records;
@@ -127,6 +132,7 @@ fn assert_responses_intact(stuck: &mut [Client]) {
             assert!(batches > 0);
         }
     }
+    assert!(responses > 0);
 }
 
 #[test]
@@ -140,7 +146,7 @@ fn memory_of_unread_responses_from_disk_is_bounded() {
         still_serves(&broker, BATCHES);
     });
     assert_bounded("clients that do not read what is old", grown, 7 * BATCH_BYTES);
-    assert_responses_intact(&mut stuck);
+    assert_responses_intact(&broker, &mut stuck);
 }
 
 #[test]
@@ -158,7 +164,7 @@ fn memory_of_unread_responses_from_tail_cache_is_bounded() {
         still_serves(&broker, BATCHES + connections());
     });
     assert_bounded("clients that do not read what is new", grown, 7 * BATCH_BYTES);
-    assert_responses_intact(&mut stuck);
+    assert_responses_intact(&broker, &mut stuck);
 }
 
 #[test]
