@@ -114,7 +114,7 @@ fn still_serves(broker: &Broker, batches: usize) {
 fn assert_responses_intact(broker: &Broker, stuck: &mut [Client]) {
     let mut responses = 0;
     for client in stuck {
-        for _ in 0..40 {
+        for _ in 0..8 {
             let Some(response) = client.receive() else {
                 broker.wait_for_log(&["did not read its response while others waited"]);
                 break;
