@@ -92,7 +92,7 @@ pub(crate) fn run(without_compat: bool) -> Done {
             .filter(move |test| (test.tier, test.group()) == (Tier::Gate, group))
             .map(Test::job)
     };
-    let seeds = test_plan::gate_seed_jobs(&tests);
+    let seeds = test_plan::gate_seed_jobs(&tests, &testkit::seeds::failed_seeds()?);
     let computing = jobs_of(Group::Simulation).chain(seeds).map(Job::at_low_priority);
     // This job is the longest, so it comes first. It lowers the priority of its build itself.
     let computing = [prebuilt(INSTRUCTIONS)].into_iter().chain(computing);

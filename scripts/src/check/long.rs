@@ -40,7 +40,7 @@ pub(crate) enum Part {
     Fuzz,
     /// A random sample of all mutants, or those that --mutants names
     Mutants,
-    /// All fixed and recorded seeds of the simulations of whole brokers, in which each kind of fault must occur
+    /// All fixed seeds of the simulations of whole brokers, in which each kind of fault must occur
     Simulations,
     /// Fresh simulator seeds
     Seeds,

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use testkit::Command;
+use testkit::seeds::FailedSeed;
 
 /// Modules of the `process` test binary. The default `cargo xtask check` runs a sample of their
 /// tests a second time, on the epoll back end.
@@ -71,7 +72,8 @@ const BUILD: [&str; 7] = [
 ];
 /// The reason of the tests that need processor time when their timers expire.
 const REAL_TIME: &str = "uses real time";
-/// The reason of the tests whose first seed also runs in the gate.
+/// The reason of the tests whose first and recorded seeds also run in the gate. The module of such a
+/// test has the name of its simulation.
 const MANY_SEEDS: &str = "many seeds";
 
 /// The command that runs a test.
@@ -226,10 +228,19 @@ pub(crate) fn gate_jobs_as_cluster_of_one(tests: &[Test]) -> impl Iterator<Item 
     sample(tests, &AS_CLUSTER_OF_ONE).filter_map(Test::job_as_cluster_of_one)
 }
 
-/// The first seed of each simulation whose other seeds are in the long check.
-pub(crate) fn gate_seed_jobs(tests: &[Test]) -> Vec<Job> {
-    let job = |test: &Test| test.job().env("WEIR_SEED", 0).labelled("seed 0");
-    tests.iter().filter(|test| test.reason.starts_with(MANY_SEEDS)).map(job).collect()
+/// The first and the recorded seeds of the simulations whose other seeds are in the long check.
+pub(crate) fn gate_seed_jobs(tests: &[Test], failed: &[FailedSeed]) -> Vec<Job> {
+    let jobs_of = |test: &Test| {
+        let simulation = test.name.rsplit("::").nth(1).unwrap_or_default();
+        let recorded = || failed.iter().filter(|failed| failed.simulation == simulation);
+        // Only the whole test expects an open seed to fail.
+        if recorded().any(|failed| failed.open.is_some()) {
+            return vec![test.job()];
+        }
+        let job = |seed| test.job().env("WEIR_SEED", seed).labelled(&format!("seed {seed}"));
+        [0].into_iter().chain(recorded().map(|failed| failed.seed)).map(job).collect()
+    };
+    tests.iter().filter(|test| test.reason.starts_with(MANY_SEEDS)).flat_map(jobs_of).collect()
 }
 
 /// One batch of seeds for every simulation, starting at the seed `from`.
@@ -356,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn gate_runs_the_first_seed_of_a_long_simulation() {
+    fn gate_runs_the_first_and_the_recorded_seeds_of_a_long_simulation() {
         let test = Test {
             package: "p".into(),
             target: "t".into(),
@@ -366,8 +377,14 @@ mod tests {
             tier: Tier::Simulations,
             reason: MANY_SEEDS.into(),
         };
-        let names: Vec<_> = gate_seed_jobs(&[test]).into_iter().map(|job| job.name).collect();
-        assert_eq!(names, ["p/t a::b::holds [seed 0]"]);
+        let failed = [("a", 5), ("b", 7)].map(|(name, seed)| FailedSeed {
+            simulation: name.into(),
+            seed,
+            open: None,
+        });
+        let names: Vec<_> =
+            gate_seed_jobs(&[test], &failed).into_iter().map(|job| job.name).collect();
+        assert_eq!(names, ["p/t a::b::holds [seed 0]", "p/t a::b::holds [seed 7]"]);
     }
 
     #[test]
