@@ -103,7 +103,10 @@ impl File {
     }
 
     /// Like `create`, but truncates the file and uses buffered I/O.
-    pub(crate) async fn create_empty(path: &Path) -> io::Result<Self> {
+    ///
+    /// # Errors
+    /// As open(2).
+    pub async fn create_empty(path: &Path) -> io::Result<Self> {
         let file = Self::create_with(path, false, libc::O_TRUNC).await?;
         if file.simulated {
             file.set_len(0)?;

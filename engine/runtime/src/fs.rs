@@ -47,6 +47,15 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
         .unwrap_or_else(|| std::fs::rename(from, to))
 }
 
+/// Gives a file a second name.
+///
+/// # Errors
+/// As link(2).
+pub fn hard_link(from: &Path, to: &Path) -> io::Result<()> {
+    with_simulation(|simulation| simulation.hard_link(from, to))
+        .unwrap_or_else(|| std::fs::hard_link(from, to))
+}
+
 /// Removes a file.
 ///
 /// # Errors
@@ -168,6 +177,24 @@ pub async fn read(path: &Path) -> io::Result<Vec<u8>> {
     let (result, writer) = file.read_at(ChunkWriter::with_capacity(len.max(1)), 0, len).await;
     result?;
     Ok(writer.bytes().to_vec())
+}
+
+/// Reads a whole small file from the disk, because the page cache would hide its corruption.
+///
+/// # Errors
+/// As open(2) and read(2).
+pub async fn read_uncached(path: &Path) -> io::Result<Vec<u8>> {
+    let file = File::open(path, OpenOptions { direct: true, ..OpenOptions::default() })?;
+    let len = usize::try_from(file.len()?).map_err(io::Error::other)?;
+    let len = len.max(1).next_multiple_of(BLOCK_BYTES);
+    let (result, writer) = file.read_at(ChunkWriter::with_capacity(len), 0, len).await;
+    result.map(|_| writer.bytes().to_vec())
+}
+
+/// Whether the disk cannot return the data. File systems with checksums have their own errors.
+#[must_use]
+pub fn is_unreadable(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::EUCLEAN | libc::ENODATA))
 }
 
 /// Replaces a small file atomically and durably: a power cut leaves either the old or the new

@@ -312,6 +312,9 @@ impl SimulatedBackend {
         match op {
             Op::Read { into, position, len_max, .. } => {
                 let len = into.remaining().min(*len_max);
+                if state.nodes[node].is_unreadable(*position, len) {
+                    return -libc::EIO;
+                }
                 let bytes = self.read(state, node, *position, len);
                 // Only copy the bytes here. The completion marks them as filled in the buffer.
                 let (start, _) = into.spare(len);
@@ -567,6 +570,16 @@ impl SimulatedBackend {
         let children =
             below(&state.names, path).map(|(p, _)| p).filter(|p| p.parent() == Some(path));
         Ok(children.filter_map(|p| Some(p.file_name()?.to_str()?.to_owned())).collect())
+    }
+
+    pub(crate) fn hard_link(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+        if self.count_step() {
+            let mut state = self.disk.state.borrow_mut();
+            let entry = *state.names.get(from).ok_or_else(not_found)?;
+            state.names.insert(to.to_owned(), entry);
+            state.record("link", &[], to.as_os_str().as_encoded_bytes());
+        }
+        Ok(())
     }
 
     pub(crate) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {

@@ -214,6 +214,8 @@ pub(super) struct Inode {
     pub(super) completed: BTreeSet<u64>,
     pub(super) durable_len: u64,
     pub(super) len: u64,
+    /// The position of a block whose reads fail until it is overwritten.
+    unreadable: Option<u64>,
 }
 
 impl Inode {
@@ -231,6 +233,7 @@ impl Inode {
 
     pub(super) fn write(&mut self, number: u64, position: u64, bytes: &[u8], durable: bool) {
         let end = position + bytes.len() as u64;
+        self.unreadable.take_if(|at| position <= *at && end >= self.len.min(*at + BLOCK_BYTES));
         let first = position / SECTOR_BYTES as u64;
         for index in first..end.div_ceil(SECTOR_BYTES as u64) {
             let start = index * SECTOR_BYTES as u64;
@@ -271,6 +274,11 @@ impl Inode {
         self.pending.retain(|_, versions| !versions.is_empty());
         self.completed.retain(|number| !completed.contains(number));
         self.durable_len = len;
+    }
+
+    pub(super) fn is_unreadable(&self, position: u64, len: usize) -> bool {
+        let end = self.len.min(position + len as u64);
+        self.unreadable.is_some_and(|at| at < end && position < at + BLOCK_BYTES)
     }
 
     pub(super) fn read(&self, position: u64, len: usize) -> Vec<u8> {
@@ -543,6 +551,13 @@ impl Disk {
         state.nodes[node].write(u64::MAX, position, &bytes[..len as usize], true);
     }
 
+    /// Makes reads of the block at `position` fail with EIO, until the block is overwritten.
+    pub fn make_unreadable(&self, path: &Path, position: u64) {
+        let mut state = self.state.borrow_mut();
+        let Some(Entry::File(node)) = state.names.get(path).copied() else { return };
+        state.nodes[node].unreadable = Some(position);
+    }
+
     /// Limits the space that files may use, counted in whole blocks. `None` removes the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state.borrow_mut().capacity_bytes = bytes;
@@ -619,15 +634,15 @@ impl Disk {
 pub struct SavedFile(Option<Inode>);
 
 impl SavedFile {
+    /// The contents, which are empty if the file did not exist.
+    #[must_use]
+    pub fn bytes(&self) -> Vec<u8> {
+        self.0.as_ref().map_or(Vec::new(), |node| node.read(0, node.len as usize))
+    }
+
     /// Whether a program would read the same contents from both files.
     #[must_use]
     pub fn has_same_contents(&self, other: &Self) -> bool {
-        match (&self.0, &other.0) {
-            (None, None) => true,
-            (Some(one), Some(two)) => {
-                one.len == two.len && one.read(0, one.len as usize) == two.read(0, two.len as usize)
-            }
-            _ => false,
-        }
+        self.0.is_some() == other.0.is_some() && self.bytes() == other.bytes()
     }
 }
