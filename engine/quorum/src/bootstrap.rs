@@ -48,7 +48,10 @@ pub(crate) async fn form(node: &Rc<Node>) -> Result<(), QuorumError> {
         fetch_timeout_ms: node.settings.fetch_timeout_ms,
     };
     let (voters, kept) = (keys(&node.voters().1), ElectionState { epoch, voted_for });
-    let voter = Voter::new(settings, voters, kept, node.synced.get(), now_ms(), random::seed());
+    let mut voter = Voter::new(settings, voters, kept, node.synced.get(), now_ms(), random::seed());
+    if node.identity.borrow().is_unsure {
+        voter.set_unsure(now_ms());
+    }
     node.voter.replace(Some(voter));
     node.log_changed();
     warn_if_no_other_bootstrap_server(node);

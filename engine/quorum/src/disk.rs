@@ -94,15 +94,7 @@ async fn scrub(node: &Node, files: &mut Files) -> Result<(), QuorumError> {
         (log.snapshot.clone(), log.bytes().to_vec())
     };
     match files.scrub(snapshot.as_deref(), &bytes).await {
-        Ok(repaired) => {
-            for path in repaired {
-                node.handle.status.scrub_repairs.fetch_add(1, Ordering::Relaxed);
-                let path = path.display().to_string();
-                node.warn(&format!(
-                    "Rewrote a corrupt metadata file; check this disk. path={path:?}"
-                ));
-            }
-        }
+        Ok(repaired) => repaired.iter().for_each(|path| report_rewrite(node, path)),
         Err(error) if error.is_retriable() => {
             node.warn(&format!("Failed to scrub the metadata log. error={:?}", error.to_string()));
         }
@@ -111,14 +103,38 @@ async fn scrub(node: &Node, files: &mut Files) -> Result<(), QuorumError> {
     Ok(())
 }
 
+fn report_rewrite(node: &Node, path: &std::path::Path) {
+    node.handle.status.scrub_repairs.fetch_add(1, Ordering::Relaxed);
+    let path = path.display().to_string();
+    node.warn(&format!("Rewrote a corrupt metadata file; check this disk. path={path:?}"));
+}
+
 /// Persists the election state whenever it changes, and checkpoints `synced_to`, until the
-/// controller stops.
+/// controller stops. It also scrubs that file.
 pub(crate) async fn persist_election_state(node: Rc<Node>) {
+    let scrubs = node.settings.scrub_interval;
+    let (mut written, mut checkpoint_at) = (None, clock::now() + CHECKPOINT_INTERVAL);
     while !node.is_stopping() {
         reserve::fill(&node.settings.dir.join(crate::files::LOG_DIR)).await;
         let kept = || node.voter.borrow().as_ref().map(Voter::election_state);
-        let due = || (kept() != node.saved.get() || node.is_stopping()).then_some(());
-        timer::before(Some(clock::now() + CHECKPOINT_INTERVAL), node.changed.until(due)).await;
+        let is_unsure = || node.voter.borrow().as_ref().is_some_and(Voter::is_unsure);
+        let has_changed =
+            || kept() != node.saved.get() || is_unsure() != node.identity.borrow().is_unsure;
+        let due = || (has_changed() || node.is_stopping()).then_some(());
+        let wake_at =
+            scrubs.map_or(checkpoint_at, |interval| checkpoint_at.min(clock::now() + interval));
+        let is_idle = timer::before(Some(wake_at), node.changed.until(due)).await.is_none();
+        if let Some(written) = written.as_ref().filter(|_| is_idle && scrubs.is_some())
+            && let Some(path) = election_state::find_corrupt(&node.settings.dir, written).await
+            && election_state::write(&node.settings.dir, written).await.is_ok()
+        {
+            report_rewrite(&node, &path);
+        }
+        if is_idle && clock::now() < checkpoint_at {
+            continue;
+        }
+        checkpoint_at = clock::now() + CHECKPOINT_INTERVAL;
+        let has_changed = has_changed();
         let Some(now) = kept() else { continue };
         let identity = {
             let mut identity = node.identity.borrow_mut();
@@ -126,11 +142,11 @@ pub(crate) async fn persist_election_state(node: Rc<Node>) {
             // startup the high watermark is unknown, and the previous checkpoint still holds.
             let committed = node.high_watermark().max(identity.synced_to);
             let synced_to = node.synced.get().offset.min(committed);
-            if node.saved.get() == Some(now) && identity.synced_to == synced_to {
+            if !has_changed && identity.synced_to == synced_to {
                 continue;
             }
             identity.set_election_state(now);
-            identity.synced_to = synced_to;
+            (identity.synced_to, identity.is_unsure) = (synced_to, is_unsure());
             identity.clone()
         };
         if let Err(error) = election_state::write(&node.settings.dir, &identity).await {
@@ -142,6 +158,7 @@ pub(crate) async fn persist_election_state(node: Rc<Node>) {
         // If the voter set changed during the write, another write is needed.
         let is_all = node.identity.borrow().voters == identity.voters;
         node.saved.set(is_all.then_some(now));
+        written = Some(identity);
         node.changed.notify();
     }
 }

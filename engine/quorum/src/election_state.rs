@@ -43,6 +43,9 @@ pub(crate) struct NodeIdentity {
     /// All records below this offset were fsynced and committed. A log that ends earlier at startup
     /// is corrupt.
     pub(crate) synced_to: i64,
+    /// Startup has discarded an invalid last write, and the log has not caught up since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_unsure: bool,
 }
 
 /// Generates a random id.
@@ -65,6 +68,7 @@ impl NodeIdentity {
             voted_for: None,
             voted_for_directory_id: DirectoryId::ZERO,
             synced_to: 0,
+            is_unsure: false,
         }
     }
 
@@ -122,6 +126,7 @@ pub(crate) async fn read_any(dir: &Path) -> Result<Read, QuorumError> {
     let bytes = match fs::read(&path).await {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Read::Missing),
+        Err(error) if fs::is_unreadable(&error) => Vec::new(),
         Err(error) => return Err(file_error(&path, "read", &error)),
     };
     let corrupt = |why| {
@@ -147,6 +152,16 @@ fn decode(bytes: &[u8]) -> Result<NodeIdentity, String> {
         return Err("the checksum does not match".to_owned());
     }
     serde_json::from_str(text).map_err(|error| error.to_string())
+}
+
+/// The path of the state file, if the file is not that of `identity`.
+pub(crate) async fn find_corrupt(dir: &Path, identity: &NodeIdentity) -> Option<PathBuf> {
+    let path = path_in(dir);
+    let is_intact = match fs::read_uncached(&path).await {
+        Ok(bytes) => decode(&bytes).is_ok_and(|read| read == *identity),
+        Err(error) => fs::is_transient(&error),
+    };
+    (!is_intact).then_some(path)
 }
 
 /// Replaces the state file atomically and durably.

@@ -55,7 +55,7 @@ fn snapshot_end(name: &str) -> Option<LogEnd> {
 }
 
 impl Files {
-    /// Loads the log and truncates a torn final write.
+    /// Loads the log. A torn final write stays in the file until the next `write`.
     ///
     /// The third value describes any corruption, including a log that ends before `synced_to`. The
     /// quorum may depend on the lost records, so in that case no file is changed and the returned
@@ -93,8 +93,11 @@ impl Files {
         };
         let path = log_path(&dir, base);
         let file = File::open(&path, WRITES).map_err(|error| file_error(&path, "open", &error))?;
-        let bytes = fs::read(&path).await.map_err(|error| file_error(&path, "read", &error))?;
-        let mut files = Self { dir, file, base, bytes: bytes.len(), _lock: lock };
+        let (bytes, snapshot) = match read(&path).await? {
+            Ok(bytes) => (bytes, snapshot),
+            Err(why) => (Vec::new(), Err(why)),
+        };
+        let files = Self { dir, file, base, bytes: bytes.len(), _lock: lock };
         let mut log = match snapshot {
             Ok(snapshot) => Log::from_snapshot(snapshot),
             Err(why) => return Ok((files, Log::default(), Some(why))),
@@ -109,7 +112,6 @@ impl Files {
                 format!("{}: corrupt at offset {offset}, byte {whole}: {why}", path.display());
             return Ok((files, log, Some(why)));
         }
-        files.truncate(whole).await?;
         // A killed process may have left a write without an fsync, and the whole log is treated as
         // durable from here on.
         files.file.sync(false).await.map_err(|error| file_error(&path, "sync", &error))?;
@@ -271,10 +273,21 @@ async fn holds(path: &Path, bytes: &[u8]) -> io::Result<bool> {
     Ok(true)
 }
 
+/// Reads a file. The inner error reports an unreadable block, which counts as corruption.
+async fn read(path: &Path) -> Result<Result<Vec<u8>, String>, QuorumError> {
+    match fs::read(path).await {
+        Err(error) if fs::is_unreadable(&error) => Ok(Err(format!("{}: {error}", path.display()))),
+        read => read.map(Ok).map_err(|error| file_error(path, "read", &error)),
+    }
+}
+
 /// Reads and verifies a snapshot. The inner error reports corruption.
 async fn read_snapshot(dir: &Path, end: LogEnd) -> Result<Result<Snapshot, String>, QuorumError> {
     let path = snapshot_path(dir, end);
-    let bytes = fs::read(&path).await.map_err(|error| file_error(&path, "read", &error))?;
+    let bytes = match read(&path).await? {
+        Ok(bytes) => bytes,
+        Err(why) => return Ok(Err(why)),
+    };
     let read = check_snapshot(&bytes).and_then(|()| Ok(Snapshot::new(end, bytes)?));
     Ok(read.map_err(|why| format!("{}: {why}", path.display())))
 }

@@ -34,7 +34,12 @@ pub(crate) async fn open(
     let (mut files, log, corruption) =
         Files::open(&settings.dir, known.map_or(0, |known| known.synced_to)).await?;
     let (known, why) = match (read, corruption) {
-        (Read::Known(known), None) => return Ok(Some((known, files, log))),
+        (Read::Known(mut known), None) => {
+            if !files.has(log.start().offset, log.bytes().len()) {
+                note_doubt(settings, &mut known, log.end().offset).await?;
+            }
+            return Ok(Some((known, files, log)));
+        }
         (Read::Missing, None) => {
             let identity = NodeIdentity::new(settings.node_id);
             // Persist the directory id first, so that peers recognize this disk after a restart.
@@ -76,6 +81,27 @@ pub(crate) async fn open(
     election_state::write(&settings.dir, &identity).await?;
     files.clear().await?;
     Ok(Some((identity, files, Log::default())))
+}
+
+/// Records that the log ends in an invalid write, before that write is truncated.
+async fn note_doubt(
+    settings: &Settings,
+    identity: &mut NodeIdentity,
+    offset: i64,
+) -> Result<(), QuorumError> {
+    let text = format!(
+        "The metadata log ends in a torn or corrupt write; this controller votes only for the \
+         longest log until it has caught up. offset={offset}"
+    );
+    (settings.log_line)(true, &text);
+    identity.is_unsure = true;
+    // A full disk must not keep the controller from starting.
+    election_state::write(&settings.dir, identity).await.or_else(|error| {
+        match error.is_retriable() {
+            true => Ok(()),
+            false => Err(error),
+        }
+    })
 }
 
 /// The addresses of the other controllers. The set is empty if this node is known to be the only

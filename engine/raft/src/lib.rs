@@ -4,6 +4,7 @@
 //! In: votes, fetches, the local log end, time. Out: requests, responses, and the state to persist
 //! before sending them. Never: disk, sockets, clock, the content of the log.
 
+mod doubt;
 mod role;
 mod types;
 mod voter;

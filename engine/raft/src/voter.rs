@@ -4,6 +4,7 @@
 //! follower's fetch offset reports what it has fsynced. The leader commits the offset that a
 //! majority has reached, once that includes a record of its own epoch.
 
+use crate::doubt::Doubt;
 use crate::role::{Follower, LeaderState, Role};
 use crate::types::{
     ElectionState, LogEnd, NodeId, OutboundRequest, ReplicaKey, Settings, VoteRequest, VoteResult,
@@ -13,6 +14,8 @@ use crate::types::{
 /// a larger jump does not come from this cluster, and adopting the last possible epoch would
 /// prevent all further elections.
 const EPOCHS_AHEAD_MAX: i32 = 1 << 16;
+/// A voter that is unsure of its last write waits this many fetch timeouts for an absent voter.
+const DOUBT_FETCH_TIMEOUTS: u64 = 15;
 
 /// One node's Raft state machine. It votes at most once per epoch, provided that the caller
 /// persists its `ElectionState` before sending messages.
@@ -38,6 +41,7 @@ pub struct Voter {
     /// that report a leader for that epoch, because they may not have noticed the failure. Contact
     /// with the leader itself clears this field.
     lost_leader: Option<(i32, u64)>,
+    doubt: Option<Doubt>,
 }
 
 impl Voter {
@@ -64,12 +68,29 @@ impl Voter {
             high_watermark,
             random_state: chance,
             lost_leader: lost_in,
+            doubt: None,
         };
         if !voter.is_only_voter() {
             // Wait before starting an election, so that an existing leader can announce itself.
             voter.role = Role::Unattached { until_ms: now_ms + voter.random_backoff_ms() };
         }
         voter
+    }
+
+    /// Records that the log may lack a committed record that this node had acknowledged.
+    pub fn set_unsure(&mut self, now_ms: u64) {
+        let until_ms = now_ms + DOUBT_FETCH_TIMEOUTS * self.settings.fetch_timeout_ms;
+        self.doubt = Some(Doubt { logs: std::collections::BTreeMap::new(), until_ms });
+    }
+
+    /// Whether the node was unsure of its log, and has neither led nor caught up with a leader since.
+    #[must_use]
+    pub fn is_unsure(&self) -> bool {
+        self.doubt.is_some()
+    }
+
+    fn supports(&self, log: LogEnd, now_ms: u64) -> bool {
+        self.doubt.as_ref().is_none_or(|doubt| doubt.allows(log, &self.others(), now_ms))
     }
 
     /// Installs the voter set of the record that ends at offset `at`. The set takes effect
@@ -253,6 +274,7 @@ impl Voter {
     }
 
     fn become_leader(&mut self, now_ms: u64) {
+        self.doubt = None;
         let others = self.others().into_iter();
         let followers = others.map(|one| (one.id, Follower::new(one, now_ms))).collect();
         self.role = Role::Leader(LeaderState { epoch_start_offset: self.log.offset, followers });
@@ -355,6 +377,10 @@ impl Voter {
             }
             None => self.leader().is_none() && request.epoch == self.election_state.epoch,
         };
+        if let Some(doubt) = &mut self.doubt {
+            doubt.logs.insert(request.candidate.id, request.log);
+        }
+        let is_open = is_open && self.supports(request.log, now_ms);
         let is_granted = is_open && request.log >= self.log;
         if is_granted && !request.is_pre_vote && self.election_state.voted_for.is_none() {
             self.election_state.voted_for = Some(request.candidate);
@@ -373,7 +399,10 @@ impl Voter {
         now_ms: u64,
     ) {
         self.observe_epoch(response.epoch, response.leader, now_ms);
-        let (majority, count) = (self.majority(), self.voters.len());
+        // An unsure candidate does not count its own pre-vote, unless its log is the longest.
+        let abstains = request.is_pre_vote && !self.supports(self.log, now_ms);
+        let count = self.voters.len();
+        let majority = count.min(self.majority() + usize::from(abstains));
         let is_voter = self.voters.iter().any(|voter| voter.id == from);
         let Role::Candidate { is_pre_vote, votes: responses, .. } = &mut self.role else { return };
         if !is_voter
@@ -462,6 +491,9 @@ impl Voter {
             return;
         }
         *until_ms = until;
+        self.doubt.take_if(|_| {
+            self.log.epoch == epoch && (0..=self.log.offset).contains(&high_watermark)
+        });
         self.high_watermark = self.high_watermark.max(high_watermark.min(self.log.offset));
     }
 
