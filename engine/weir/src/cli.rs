@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use storage::tools::repair::Discard;
+use storage::tools::repair::Mode;
 
 /// The definition of all commands and flags, which is also the source of the CLI reference.
 #[must_use]
@@ -73,14 +73,21 @@ fn repair_command() -> Command {
     Command::new("repair")
         .about(
             "Check the log directories of a stopped broker for corruption, and optionally \
-                     truncate it",
+                     repair it",
         )
         .long_about(
             "Reads every batch and journal in the log directories of a stopped broker. \
-                     Reports the file and position of any corruption, the offsets that truncation \
-                     would keep, and intact batches whose records consumers cannot parse. Changes \
-                     nothing without --truncate or --empty-unreadable. Removed data is first \
-                     copied to DIR/quarantine. Exits with code 3 if corruption remains.",
+                     Reports the file, position and offsets of any corruption, and intact batches \
+                     whose records consumers cannot parse. Changes nothing without --execute, \
+                     --truncate or --empty-unreadable. The original files stay in DIR/quarantine. \
+                     Exits with code 3 if corruption remains.",
+        )
+        .arg(
+            Arg::new("execute")
+                .long("execute")
+                .action(ArgAction::SetTrue)
+                .conflicts_with_all(["truncate", "empty-unreadable"])
+                .help("Replace corrupt batches with a gap; all other records keep their offsets"),
         )
         .arg(
             Arg::new("partition")
@@ -99,7 +106,7 @@ fn repair_command() -> Command {
                 .action(ArgAction::SetTrue)
                 .help(
                     "Truncate each corrupt partition before its first corrupt batch; \
-                             later records are lost",
+                             later records are lost, and their offsets are reused",
                 ),
         )
         .arg(
@@ -161,12 +168,13 @@ fn run(args: Vec<OsString>) -> ExitCode {
             let dirs: Vec<PathBuf> = args.get_many("dirs").into_iter().flatten().cloned().collect();
             let only: Vec<String> =
                 args.get_many("partition").into_iter().flatten().cloned().collect();
-            let discard = if args.get_flag("truncate") {
-                Some(Discard::FromCorruption)
-            } else {
-                args.get_flag("empty-unreadable").then_some(Discard::Unreadable)
-            };
-            tools::repair(&dirs, &only, discard)
+            let flags = [
+                ("execute", Mode::Execute),
+                ("truncate", Mode::Truncate),
+                ("empty-unreadable", Mode::EmptyUnreadable),
+            ];
+            let chosen = flags.into_iter().find(|(flag, _)| args.get_flag(flag));
+            tools::repair(&dirs, &only, chosen.map_or(Mode::Check, |(_, mode)| mode))
         }
         (name @ ("recover-quorum" | "rejoin" | "promote"), args) => recovery::run(name, args),
         ("node-label", args) => node_label::run(args),

@@ -12,7 +12,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 use storage::directory::data_dir::DataDir;
-use storage::directory::notes::{self, COPY_OF, MEMBER_OF, METADATA_SEEN, STOPPED_IN_EPOCH};
+use storage::directory::notes::{
+    self, COPY_OF, MEMBER_OF, METADATA_SEEN, STOPPED_IN_EPOCH, UNSURE_IN_EPOCH,
+};
 
 /// A controller that does not accept a connection within this time counts as gone.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -192,6 +194,7 @@ async fn rejoin(dirs: &[&Path], from_snapshot: bool, execute: bool) -> Result<()
     }
     if from_snapshot {
         remove(&data, STOPPED_IN_EPOCH).await?;
+        remove(&data, UNSURE_IN_EPOCH).await?;
     }
     for (_, controller) in controllers {
         if controller.other_voters().is_empty() {

@@ -407,6 +407,11 @@ pub const METRICS: &[Metric] = &[
         "dir",
         "1 if a write has found the log directory's disk full, until twice the reserve is free.",
     ),
+    gauge(
+        "weir_directory_quarantined_bytes",
+        "dir",
+        "Size of the `.doubtful` files in the quarantine: last writes that were invalid after a crash, and may have been acknowledged.",
+    ),
     gauge("weir_shards", "", "Number of shards."),
     gauge(
         "weir_shards_active",

@@ -15,8 +15,8 @@ pub(crate) fn log_recovery(name: &str, end: Offset, recovered: &storage::Recover
     let log = |level, sentence: &str| {
         line(level, "partitions", &event!("{sentence}", partition = name, offset = end));
     };
-    if recovered.was_torn {
-        log(Level::Info, "Truncated a torn write, which was never acknowledged as durable.");
+    if let Some(doubtful) = &recovered.doubtful {
+        log(Level::Warn, &doubtful.event());
     }
     if recovered.left_batches_behind {
         log(
@@ -31,7 +31,7 @@ pub(crate) fn log_recovery(name: &str, end: Offset, recovered: &storage::Recover
 pub(crate) fn with_remedy(error: &storage::StorageError) -> String {
     match error {
         storage::StorageError::Corrupt { .. } => format!(
-            "{error}; restore the file from a backup, or inspect and truncate it with `weir repair`"
+            "{error}; restore the file from a backup, or stop the broker and run `weir repair`"
         ),
         _ => error.to_string(),
     }

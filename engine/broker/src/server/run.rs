@@ -610,8 +610,10 @@ async fn start(mut config: Config, resources: &mut HostResources) -> Result<Star
     // untouched.
     let (mut found, owner, own_cluster_id) = open_directories(&config).await?;
     let store = found.catalog_store();
+    let avoided = if config.member.is_none() { found.bare_mount_points() } else { Vec::new() };
     let catalog = std::mem::take(&mut found.catalog);
     let (found_dirs, mut recovery) = found.split();
+    recovery.avoided = avoided;
     let id_of = |dir: &DataDir| (dir.path().to_owned(), dir.superblock().directory_id);
     let data: Vec<_> = found_dirs.iter().map(|(dir, _)| id_of(dir)).collect();
     for (path, _) in data.iter().filter(|_| config.member.is_some()) {

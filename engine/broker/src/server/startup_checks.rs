@@ -85,6 +85,10 @@ pub(crate) fn log_recovery_results(found: &Found) {
         warning!("{text}");
     }
     for FoundDir { dir, replay, .. } in &found.dirs {
+        for doubtful in &replay.quarantined {
+            let text = doubtful.event();
+            warning!("{text}");
+        }
         if let Some(lost) = &replay.lost {
             error!(
                 "Journal recovery failed, so every partition in the log directory is offline.",

@@ -93,7 +93,7 @@ impl Catalog {
         let (mut found, mut damaged) = (Vec::new(), Vec::new());
         let (mut missing, mut needs_rewrite) = (0, false);
         for directory in directories {
-            let mut copies = Vec::new();
+            let (mut copies, mut unreadable) = (Vec::new(), None);
             for copy in Self::paths(&[directory]) {
                 match fs::read(&copy).await {
                     Ok(bytes) => match Self::decode_with_tail(&bytes) {
@@ -101,8 +101,15 @@ impl Catalog {
                         None => damaged.push(copy),
                     },
                     Err(error) if error.kind() == std::io::ErrorKind::NotFound => missing += 1,
+                    Err(error) if fs::is_unreadable(&error) => {
+                        unreadable = Some(StorageError::of(&copy, "read", &error));
+                        damaged.push(copy);
+                    }
                     Err(error) => return Err(StorageError::of(&copy, "read", &error)),
                 }
+            }
+            if let Some(error) = unreadable.filter(|_| copies.is_empty()) {
+                return Err(error);
             }
             needs_rewrite |= copies.iter().any(|(_, tail, _)| *tail != Tail::Absent);
             match &copies[..] {

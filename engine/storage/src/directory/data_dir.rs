@@ -108,10 +108,9 @@ impl DataDir {
 
     /// Checks that no directory in `failed` can have a superblock. Otherwise the new directories
     /// would start an empty cluster with another id, which the failed directory could never rejoin.
-    fn check_failed_are_new(failed: &[(PathBuf, StorageError)]) -> Result<(), StorageError> {
-        let is_refusal =
-            |(_, error): &(_, StorageError)| matches!(error, StorageError::Unusable(_));
-        assert!(!failed.iter().any(is_refusal), "a refusal has already ended the start");
+    pub(super) fn check_failed_are_new(
+        failed: &[(PathBuf, StorageError)],
+    ) -> Result<(), StorageError> {
         let is_new = |path: &Path| match fs::list(path) {
             Ok(names) => {
                 !names.iter().any(|name| name.starts_with("superblock."))
@@ -161,6 +160,8 @@ impl DataDir {
         journals: Vec<KnownJournal>,
     ) -> Result<(), StorageError> {
         let (Some(mut superblock), _) = Self::read_superblock(path).await? else { return Ok(()) };
+        // A repair counts as a start, so that recovery ignores what is left of the other journals.
+        superblock.incarnation += 1;
         superblock.journals = KnownJournals { start: superblock.incarnation, journals };
         // The repair wrote the journal in this release's version, so older releases must refuse the
         // directory.
@@ -362,7 +363,7 @@ impl DataDir {
     /// file is corrupt or missing.
     async fn read_superblock(path: &Path) -> Result<(Option<Superblock>, bool), StorageError> {
         let (mut best, mut damaged): (Option<Superblock>, _) = (None, None);
-        let mut is_missing = false;
+        let (mut is_missing, mut unreadable) = (false, None);
         for copy in 0..2 {
             let file = path.join(format!("superblock.{copy}"));
             match fs::read(&file).await {
@@ -380,8 +381,15 @@ impl DataDir {
                     }
                 },
                 Err(error) if error.kind() == io::ErrorKind::NotFound => is_missing = true,
+                Err(error) if fs::is_unreadable(&error) => {
+                    (is_missing, unreadable) =
+                        (true, Some(StorageError::of(&file, "read", &error)));
+                }
                 Err(error) => return Err(StorageError::of(&file, "read", &error)),
             }
+        }
+        if let Some(error) = unreadable.filter(|_| best.is_none()) {
+            return Err(error);
         }
         match (best, damaged) {
             // Another format version, or not a Weir directory at all: the start is refused.

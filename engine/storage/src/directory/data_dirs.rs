@@ -56,6 +56,8 @@ pub struct Recovery {
     pub left: Arc<LeftTails>,
     /// The high watermark checkpoint of each directory.
     pub committed: Vec<HighWatermarks>,
+    /// The directories that get new partitions last, because they may be bare mount points.
+    pub avoided: Vec<usize>,
 }
 
 /// The result of reading the log directories at startup.
@@ -93,6 +95,16 @@ impl Found {
         CatalogStore::new(self.catalog.clone(), self.is_complete(), self.is_stored)
     }
 
+    /// The directories that may be the mount point of an absent volume: they have no partition,
+    /// while a directory is missing and a partition was not found.
+    #[must_use]
+    pub fn bare_mount_points(&self) -> Vec<usize> {
+        let lacks = !has_all_directories(&self.catalog, &self.dirs)
+            && self.catalog.ids().any(|id| !self.places.contains_key(&id));
+        let is_bare = |number: &usize| self.places.values().all(|at| *at != Place::In(*number));
+        (0..self.dirs.len()).filter(|number| lacks && is_bare(number)).collect()
+    }
+
     /// Whether all directories that may hold partitions are present and usable.
     #[must_use]
     pub fn is_complete(&self) -> bool {
@@ -124,16 +136,8 @@ pub async fn find_within(
     let mut dirs: Vec<FoundDir> = Vec::new();
     let mut listed: Vec<Vec<TopicPartition>> = Vec::new();
     for dir in opened {
-        let read = async || {
-            let partitions = dir.partitions()?;
-            Ok::<_, StorageError>((
-                replay_within(dir.path(), &dir.superblock().journals, bytes_max).await?,
-                partitions,
-            ))
-        };
-        match retry_transient(read).await {
-            Ok((mut replay, partitions)) => {
-                replay.was_unclean = !dir.was_clean();
+        match retry_transient(async || read_directory(&dir, bytes_max).await).await {
+            Ok((replay, partitions)) => {
                 let reserve = Arc::new(Reserve::of(dir.path()));
                 dirs.push(FoundDir { dir, replay, reserve });
                 listed.push(partitions);
@@ -199,6 +203,18 @@ async fn retry_transient<T>(
     work().await
 }
 
+/// Replays the journals of a directory, sets their doubtful ends aside, and lists its partitions.
+async fn read_directory(
+    dir: &DataDir,
+    bytes_max: u64,
+) -> Result<(Replay, Vec<TopicPartition>), StorageError> {
+    let partitions = dir.partitions()?;
+    let mut replay = replay_within(dir.path(), &dir.superblock().journals, bytes_max).await?;
+    replay.set_clean(dir.was_clean());
+    replay.quarantine(dir.path()).await?;
+    Ok((replay, partitions))
+}
+
 /// Loads the merged catalog. A log directory whose catalog files cannot be read is moved from
 /// `dirs` to `failed`.
 async fn load_catalog(
@@ -222,6 +238,9 @@ async fn load_catalog(
     }
     let paths: Vec<&Path> = dirs.iter().map(|found| found.dir.path()).collect();
     let loaded = Catalog::load_all(&paths).await?;
+    if loaded.catalog.generation == 0 {
+        DataDir::check_failed_are_new(failed)?;
+    }
     if loaded.catalog.generation == 0 && listed.iter().any(|partitions| !partitions.is_empty()) {
         return Err(StorageError::Unusable(format!(
             "{}: the directory holds partitions, but no copy of the catalog is readable; restore \

@@ -239,6 +239,12 @@ impl LogDir {
         self.was_unclean.set(was_unclean);
     }
 
+    /// Whether the last shutdown was unclean.
+    #[must_use]
+    pub fn was_unclean(&self) -> bool {
+        self.was_unclean.get()
+    }
+
     /// This shard's journal in the directory, unless the journal is disabled.
     #[must_use]
     pub fn journal(&self) -> Option<&Rc<Journal>> {

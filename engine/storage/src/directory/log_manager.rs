@@ -15,13 +15,14 @@ use crate::error::{ErrorScope, StorageError};
 use crate::journal::journal::Journal;
 use crate::journal::known::{JOURNAL_FILES, KnownJournal, journal_path};
 use crate::journal::replay::{PartitionNotes, Replay};
+use crate::log::examination;
 use crate::log::handover::LogHandover;
 use crate::log::left_tails::LeftTails;
 use crate::log::log::Log;
 use crate::log::moving::{Copied, Move};
 use crate::log::open::Recovered;
 use crate::log::tail_cache::TailCache;
-use model::{DirectoryId, LogSettings, TopicPartition};
+use model::{DirectoryId, LogSettings, Offset, TopicPartition};
 use runtime::{fs, timer};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -97,6 +98,7 @@ struct Refused {
     home: Option<usize>,
     notes: PartitionNotes,
     error: StorageError,
+    end: Option<Offset>,
 }
 
 /// A phase of starting the journals. Every shard finishes one phase before any shard starts the
@@ -140,6 +142,8 @@ pub struct LogManager {
     /// clears this field if the partition is deleted meanwhile.
     opening: Cell<Option<TopicPartition>>,
     sweeps: Rc<Cell<Sweep>>,
+    /// The directories whose partitions a volume would hide once it is mounted.
+    avoided: RefCell<Vec<usize>>,
     /// The previous process's shared-memory tail cache, kept while it has records of a partition
     /// whose log could not be opened.
     left: RefCell<Option<Arc<LeftTails>>>,
@@ -194,6 +198,7 @@ impl LogManager {
             pending: RefCell::default(),
             opening: Cell::new(None),
             sweeps: Rc::default(),
+            avoided: RefCell::default(),
             left: RefCell::default(),
         }
     }
@@ -234,6 +239,25 @@ impl LogManager {
         refused.iter().map(refusal).collect()
     }
 
+    /// If a partition is offline, the offset after the last record that it has or is known to have
+    /// had, or -1 if that is unknown.
+    #[must_use]
+    pub fn end_of_refused(&self, id: TopicPartition) -> Option<Offset> {
+        self.refused.borrow().get(&id).map(|refused| refused.end.unwrap_or(Offset(-1)))
+    }
+
+    /// Finds the results of `end_of_refused`. It reads the unsynced part of each corrupt log.
+    pub async fn examine_refused(&self) {
+        for Refusal { id, .. } in
+            self.refusals().into_iter().filter(|one| !one.error.is_transient())
+        {
+            let found = self.refused.borrow().get(&id).map(|one| (one.home, one.notes.clone()));
+            let Some((Some(home), notes)) = found else { continue };
+            let end = examination::log_end(&self.homes[home].partition_path(id), &notes).await.ok();
+            self.refused.borrow_mut().entry(id).and_modify(|refused| refused.end = end);
+        }
+    }
+
     /// Opens the logs of these partitions, which the catalog listed at startup. A partition that is
     /// not returned stays offline, and `refusal` has its error. On return, everything that recovery
     /// wrote is durable, or its directory is offline.
@@ -244,6 +268,7 @@ impl LogManager {
     ) -> Vec<Opened> {
         // Open many logs concurrently, because opening is bound by disk latency.
         let count = wanted.len();
+        self.avoided.replace(found.avoided.clone());
         let before = self.refused.borrow().len();
         let (queue, opened) = (RefCell::new(wanted), RefCell::new(Vec::new()));
         let opener = || async {
@@ -355,7 +380,7 @@ impl LogManager {
         if let Some(number) = home {
             self.homes[number].carry(id, &notes);
         }
-        self.refused.borrow_mut().insert(id, Refused { settings, home, notes, error });
+        self.refused.borrow_mut().insert(id, Refused { settings, home, notes, error, end: None });
     }
 
     /// Makes the results of recovery durable. The opened logs must not be used before that.
@@ -759,7 +784,9 @@ impl LogManager {
         let is_full = |home: &LogDir| count > 1 && home.reserve().is_full_now();
         let avoided = |home: &LogDir| (is_full(home), home.health().is_cordoned());
         online
-            .min_by_key(|n| (avoided(&self.homes[*n]), homed[*n], turn(*n)))
+            .min_by_key(|n| {
+                (avoided(&self.homes[*n]), self.avoided.borrow().contains(n), homed[*n], turn(*n))
+            })
             .ok_or(StorageError::Offline)
     }
 

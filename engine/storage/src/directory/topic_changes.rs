@@ -11,10 +11,11 @@ use crate::directory::catalog_append::{self, NotAppended};
 use crate::directory::catalog_change::CatalogChange;
 use crate::directory::log_dir::LogDir;
 use crate::directory::reserve::with_reserve;
+use crate::directory::small_files::{generation_of, is_corrupt};
 use model::{Topic, TopicPartition};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -136,6 +137,20 @@ impl CatalogStore {
             true => self.rewrite(self.snapshot(), homes, &Cell::new(false)).await,
             false => Ok(()),
         }
+    }
+
+    /// Rewrites the catalog files if one is corrupt, missing or outdated. Returns that file, with
+    /// the result of the rewrite.
+    pub async fn scrub(&self, homes: &[Rc<LogDir>]) -> Option<(PathBuf, Result<(), StorageError>)> {
+        let generation = self.catalog.borrow().generation + self.appended.borrow().len() as u64;
+        let online =
+            homes.iter().filter(|home| !home.health().is_offline() && self.is_everywhere.get());
+        for path in Catalog::paths(&Vec::from_iter(online.map(|home| home.path()))) {
+            if is_corrupt(&path, |bytes| generation_of(&bytes) == Some(generation)).await {
+                return Some((path, self.rewrite(self.snapshot(), homes, &Cell::new(false)).await));
+            }
+        }
+        None
     }
 
     /// Stores a catalog change and applies it on all shards, at a cost that does not depend on the

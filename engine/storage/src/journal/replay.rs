@@ -2,18 +2,22 @@
 //! each partition.
 //!
 //! A frame is written only after its predecessor is durable. So a bad frame that a valid one
-//! follows was once durable, and is corrupt. A bad last frame was still being written, and is torn.
+//! follows was once durable, and is corrupt. A bad last frame is doubtful: it was still being
+//! written, or became corrupt after it was acknowledged.
 
 use crate::StorageError;
-use crate::journal::frame::{Entry, EntryKind, Frame, LogPosition};
+use crate::directory::quarantine::{self, Quarantined};
+use crate::journal::frame::{Entry, EntryKind, FRAME_BYTES_MAX, Frame, LogPosition};
 use crate::journal::known::{Carried, JOURNAL_FILES, JournalStart, KnownJournal, KnownJournals};
 use crate::log::left_tails::KeptSlab;
+use crate::log::source::Source;
 use model::limits::DISK_BLOCK_BYTES;
-use model::{Offset, TopicPartition};
+use model::{Offset, RecordBatch, TopicPartition};
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::file::{File, OpenOptions};
 use runtime::{fs, random};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// Journaled bytes that belong in a segment, which may not have them yet.
@@ -48,9 +52,50 @@ pub struct PartitionNotes {
     /// Set if a journal may have lost acknowledged bytes of the partition, which then stays
     /// offline.
     pub corruption: Option<StorageError>,
+    /// Whether a clean shutdown closed the log.
+    pub was_closed: bool,
+}
+
+/// The intact batches of an append whose bytes fail their checksum.
+fn intact_batches(entry: &Entry, bytes: &SharedBytes) -> Vec<JournaledAppend> {
+    assert_eq!(entry.kind, EntryKind::Append, "only appends have bytes");
+    let (mut intact, mut end, mut due) = (Vec::new(), 0, entry.at.offset);
+    for start in 0..bytes.len() {
+        let Ok((batch, _)) = RecordBatch::split_first(&bytes[start..]) else { continue };
+        let offset = batch.base_offset();
+        let follows = start >= end && start.cmp(&end) == offset.cmp(&due);
+        if follows && offset < entry.end && batch.crc_matches() {
+            (end, due) = (start + batch.bytes().len(), batch.last_offset().plus(1).min(entry.end));
+            let at = LogPosition { position: entry.at.position + start as u32, offset, ..entry.at };
+            intact.push(JournaledAppend { at, end: due, bytes: bytes.slice(start..end) });
+        }
+    }
+    // If all batches look intact, the corruption is in a leader epoch, which no CRC covers.
+    if intact.iter().map(|one| one.bytes.len()).sum::<usize>() == bytes.len() {
+        let epochs = Vec::from_iter(intact.iter().map(|one| one.bytes[12..16].to_vec()));
+        intact.retain(|one| epochs.iter().filter(|epoch| **epoch == one.bytes[12..16]).count() > 1);
+    }
+    intact
 }
 
 impl PartitionNotes {
+    /// Whether the log is known to be whole, although no journal says where it ends.
+    pub(crate) fn is_closed_without_journal(&self) -> bool {
+        self.was_closed && self.synced.is_none() && self.appends.is_empty()
+    }
+
+    /// The appends that the segments with these base offsets may lack. Only the last segment can:
+    /// a segment is sealed and fsynced before anything of the next is journaled.
+    pub(crate) fn pending_appends<'a>(
+        &'a self,
+        bases: &[Offset],
+    ) -> impl Iterator<Item = &'a JournaledAppend> + Clone + use<'a> {
+        let synced = self.synced.unwrap_or_default();
+        let last = bases.last().copied().unwrap_or_default().max(synced.segment);
+        let last = self.appends.iter().map(|append| append.at.segment).fold(last, Offset::max);
+        self.appends.iter().filter(move |one| one.end > synced.offset && one.at.segment == last)
+    }
+
     /// The offset below which every record was durable before the broker stopped.
     #[must_use]
     pub fn durable(&self) -> Offset {
@@ -89,11 +134,11 @@ impl PartitionNotes {
         out
     }
 
-    /// Applies one journal entry. `bytes` is its data, or an error if the data is corrupt.
+    /// Applies one journal entry. `bytes` is its data, as an error if the data is corrupt.
     fn on_entry(
         &mut self,
         entry: &Entry,
-        bytes: Result<SharedBytes, StorageError>,
+        bytes: Result<SharedBytes, SharedBytes>,
         data_lost: impl FnOnce() -> StorageError,
     ) {
         let offset = Some(entry.at.offset);
@@ -102,7 +147,11 @@ impl PartitionNotes {
                 Ok(bytes) => {
                     self.appends.push(JournaledAppend { at: entry.at, end: entry.end, bytes });
                 }
-                Err(error) => self.corruption = Some(error),
+                // The segment may have the other batches. Recovery fails if it does not.
+                Err(bytes) => {
+                    self.appends.extend(intact_batches(entry, &bytes));
+                    self.missed_below = self.missed_below.max(Some(entry.end));
+                }
             },
             EntryKind::Synced => self.on_synced(entry.at),
             EntryKind::Truncating => self.on_truncating(entry.at),
@@ -173,9 +222,31 @@ pub struct Replay {
     /// Set if a required journal file is missing, truncated or outdated. It may have held
     /// acknowledged bytes of any partition of the directory.
     pub lost: Option<StorageError>,
+    /// The invalid last frames, each with its file.
+    pub doubtful: Vec<(PathBuf, Range<u32>)>,
+    /// What `quarantine` has done with those frames.
+    pub quarantined: Vec<Quarantined>,
+    /// Whether the superblock records a clean shutdown.
+    pub was_closed: bool,
 }
 
 impl Replay {
+    /// Records how the broker stopped. After a clean shutdown, no frame has the only copy of a record.
+    pub(crate) fn set_clean(&mut self, is_clean: bool) {
+        (self.was_unclean, self.was_closed) = (!is_clean, is_clean);
+        self.doubtful.retain(|_| !is_clean);
+    }
+
+    /// Copies the doubtful frames to the quarantine, before a new journal file replaces them.
+    pub(crate) async fn quarantine(&mut self, data_dir: &Path) -> Result<(), StorageError> {
+        for (path, positions) in &self.doubtful {
+            let mut source = Source::open(path, true)?;
+            self.quarantined
+                .push(quarantine::keep(data_dir, &mut source, positions.clone()).await?);
+        }
+        Ok(())
+    }
+
     /// The journal id and file sequence number with which a shard's journal continues. A shard
     /// without a journal gets a new id.
     #[must_use]
@@ -192,6 +263,7 @@ impl Replay {
     #[must_use]
     pub fn notes_of(&self, partition: TopicPartition) -> PartitionNotes {
         let mut notes = self.partitions.get(&partition).cloned().unwrap_or_default();
+        notes.was_closed = self.was_closed;
         if let Some(lost) = &self.lost {
             notes.corruption.get_or_insert_with(|| lost.clone());
         }
@@ -212,6 +284,8 @@ pub struct Scan {
     pub corrupt: Vec<usize>,
     /// The position after the last valid frame.
     pub end: usize,
+    /// The last frame, if it is invalid in whole or in part.
+    pub doubtful: Option<Range<usize>>,
     /// The length of the file when its first valid frame was written, or 0 if unknown.
     pub file_bytes: u64,
     /// Set if any shard wrote a `PreviousDone` entry during the broker start that began this
@@ -301,8 +375,24 @@ pub fn scan(bytes: &[u8]) -> Scan {
         scan.frames.push((found, frame));
     }
     scan.end = at;
+    scan.doubtful = doubtful_frame(&scan, bytes, later(at).next().map(|(older, _)| older));
     assert!(scan.corrupt.len() <= scan.frames.len(), "a valid frame follows each corrupt one");
     scan
+}
+
+/// Finds an invalid last frame. `older` is the position of the first frame after the valid ones,
+/// which is left from an earlier use of the file. The bytes before it can be from that use too, so
+/// they count only if they resemble the head of a frame.
+fn doubtful_frame(scan: &Scan, bytes: &[u8], older: Option<usize>) -> Option<Range<usize>> {
+    let (start, last) = scan.frames.last()?;
+    if !(0..last.entries.len()).all(|index| last.is_intact(index, &bytes[*start..])) {
+        return Some(*start..scan.end);
+    }
+    let rest = &bytes[scan.end..older.unwrap_or(bytes.len()).min(scan.end + FRAME_BYTES_MAX)];
+    let used = rest.iter().rposition(|byte| *byte != 0)? + 1;
+    let has_field = |at: usize| rest.get(at..at + 8) == bytes.get(start + at..start + at + 8);
+    let end = scan.end + used.next_multiple_of(DISK_BLOCK_BYTES).min(rest.len());
+    (older.is_none() || has_field(0) || has_field(8)).then_some(scan.end..end)
 }
 
 /// Reads every journal under `data_dir`.
@@ -370,6 +460,9 @@ pub async fn replay_within(
             replay.lost.get_or_insert(missing(path));
         }
         replay_shard(&files, &mut replay.partitions).await?;
+        if let Some((path, Scan { doubtful: Some(at), .. }, _)) = files.last() {
+            replay.doubtful.push((path.clone(), at.start as u32..at.end as u32));
+        }
         let is_there = |known: &&KnownJournal| {
             let newest = files.last().map_or((0, 0), |(_, scan, _)| (scan.journal, scan.sequence));
             known.shard as usize != shard || newest.0 == known.id && newest.1 >= known.sequence
@@ -586,11 +679,12 @@ async fn replay_shard(
             let frame_bytes = bytes.slice(*at..*at + frame.bytes);
             let is_last = number + 1 == used.len() && index + 1 == scan.frames.len();
             let whole = |index| frame.is_intact(index, &frame_bytes);
-            if is_last && !(0..frame.entries.len()).all(whole) {
-                break;
-            }
+            // In the last frame, an invalid append ends its own partition's entries.
+            let mut ended = Vec::new();
             for (index, (entry, data)) in frame.entries.iter().enumerate() {
-                if entry.kind.is_of_journal() {
+                let is_whole = whole(index);
+                ended.extend((is_last && !is_whole).then_some(entry.partition));
+                if entry.kind.is_of_journal() || ended.contains(&entry.partition) {
                     continue;
                 }
                 seen.push(entry.partition);
@@ -598,9 +692,8 @@ async fn replay_shard(
                     continue;
                 }
                 let notes = partitions.entry(entry.partition).or_default();
-                let bytes = whole(index)
-                    .then(|| frame_bytes.slice(*data..*data + entry.len as usize))
-                    .ok_or_else(|| corrupt_frame(path, *at + *data));
+                let bytes = frame_bytes.slice(*data..*data + entry.len as usize);
+                let bytes = if is_whole { Ok(bytes) } else { Err(bytes) };
                 notes.on_entry(entry, bytes, || corrupt_frame(path, *at));
             }
         }

@@ -20,6 +20,7 @@ use crate::log::log::{Log, Reached, create_file};
 use crate::log::read::Reading;
 use crate::log::segment::LogSegment;
 use crate::log::segment_files::{Compacted, UNFINISHED};
+use crate::log::side_files::CLEANED_FILE;
 use model::limits::DISK_BLOCK_BYTES;
 use model::{BatchFilter, Filtered, Marker, Offset, ProducerId, Record, RecordBatch, crc32c};
 use runtime::buffer::{ChunkWriter, SharedBytes};
@@ -37,9 +38,6 @@ const SLICE_BYTES: u32 = 32 * 1024;
 /// The number of bytes that compaction buffers before it writes them to the new segment.
 const WRITE_BYTES: usize = 512 * 1024;
 const ALLOCATE_BYTES: u64 = 16 * 1024 * 1024;
-/// The name of the checkpoint file in a partition's directory with the offset up to which the log
-/// is compacted.
-pub(super) const CLEANED_FILE: &str = "cleaned";
 const CLEANED_MAGIC: &[u8; 8] = b"WEIRCLND";
 
 /// The parameters of one compaction run.
@@ -887,6 +885,7 @@ impl Log {
         out.file.truncate(out.written).await.map_err(failed("truncate"))?;
         out.file.sync(false).await.map_err(failed("fsync"))?;
         let index_path = segment.index_path(&self.dir());
+        out.index.seal(out.written as u32);
         let stored = fs::replace(&index_path, &out.index.encode(out.written)).await;
         stored.map_err(|error| StorageError::of(&index_path, "replace", &error))?;
         if !out.markers.is_empty() {

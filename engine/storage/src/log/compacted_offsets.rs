@@ -18,7 +18,7 @@ fn batches(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatch<'_>> {
 
 /// The index entries at or after `position`, if the segment is compacted.
 fn entries_from(segment: &LogSegment, position: u32) -> Option<&[IndexEntry]> {
-    assert!(position <= segment.end + 1, "the position is in the segment");
+    assert!(position <= segment.end, "the position is in the segment");
     let entries = segment.compacted.and(segment.index.as_ref())?.entries();
     Some(&entries[entries.partition_point(|entry| entry.position < position)..])
 }
@@ -43,7 +43,8 @@ impl Log {
         bytes: &[u8],
     ) -> usize {
         let state = self.state.borrow();
-        let Some(entries) = entries_from(&state.segments[index], start + 1) else {
+        let segment = &state.segments[index];
+        let Some(known) = segment.compacted.and(segment.index.as_ref()) else {
             return bytes.len();
         };
         let end_offset = state.segments.get(index + 1).map_or(state.log_end, |next| next.base);
@@ -52,17 +53,17 @@ impl Log {
             batch.crc_matches() && base < end_offset && self.belongs_at(*batch, base, true)
         };
         let mut from = 0;
-        for entry in entries {
-            let Some(interval) = bytes.get(from..(entry.position - start) as usize) else { break };
+        while let Some((end, expected)) = known.interval_at(start + from as u32) {
+            let Some(interval) = bytes.get(from..(end - start) as usize) else { break };
             let mut chain = crc32c::Digest::default();
             batches(interval).for_each(|batch| chain.update(header_of(batch)));
             let valid = batches(interval).take_while(looks_valid).map(|batch| batch.bytes().len());
-            if chain.finish() != entry.header_chain && valid.sum::<usize>() == interval.len() {
+            if chain.finish() != expected && valid.sum::<usize>() == interval.len() {
                 return from;
             }
             from += interval.len();
         }
-        // The last interval has no checksum. Of two batches that overlap, either may be corrupt.
+        // An older index has no checksum of the last interval. Of two batches that overlap, either may be corrupt.
         let rest = &bytes[from..];
         for (batch, next) in batches(rest).zip(batches(rest).skip(1)) {
             if batch.base_offset() < end_offset && next.base_offset() <= batch.last_offset() {

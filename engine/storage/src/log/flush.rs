@@ -430,8 +430,25 @@ impl Log {
         let file = self.file_for_writing(index).await?;
         self.sync_metadata().await?;
         self.sync_file(index, &file).await?;
+        self.journal_first_sync(written).await;
         self.on_synced(written);
         Ok(())
+    }
+
+    /// Records the first fsync of a segment in the journal before its records count as durable.
+    /// Otherwise recovery would take a lost file for one that was never created.
+    async fn journal_first_sync(&self, Reached { segment, position, offset }: Reached) {
+        let (is_first, segment) = {
+            let state = self.state.borrow();
+            let is_first = state.synced.position == 0 && state.durable().offset < offset;
+            (is_first, state.segments[segment].base)
+        };
+        if let Some(journal) = self.home().journal.clone().filter(|_| is_first) {
+            let entry =
+                Entry::note(EntryKind::Synced, self.id, LogPosition { segment, position, offset });
+            // The records are durable in any case, and the next append reports a failed journal.
+            let _ = journal.append(entry, &mut Vec::new()).await;
+        }
     }
 
     pub(super) fn on_synced(&self, reached: Reached) {
@@ -617,6 +634,9 @@ impl Log {
             Box::pin(self.sync_file(index, file)).await?;
         }
         if durable {
+            if self.state.borrow().synced.position == 0 {
+                Box::pin(self.journal_first_sync(reached)).await;
+            }
             self.on_synced(reached);
         } else {
             self.home().sync_behind.on_written(self, end - from);

@@ -29,13 +29,16 @@ pub struct SegmentIndex {
     entries: Vec<IndexEntry>,
     max_timestamp: i64,
     chain: crc32c::Digest,
+    /// The length of the segment and the checksum of the headers from the last entry on, if the
+    /// index file had that checksum.
+    tail: Option<(u32, u32)>,
 }
 
 impl SegmentIndex {
     /// An empty index.
     #[must_use]
     pub fn new() -> Self {
-        Self { entries: Vec::new(), max_timestamp: -1, chain: crc32c::Digest::default() }
+        Self { max_timestamp: -1, ..Self::default() }
     }
 
     /// Adds the batch that starts at `position` and has this stored header.
@@ -105,6 +108,17 @@ impl SegmentIndex {
         &self.entries
     }
 
+    /// Completes the index of a compacted segment with the checksum of its last interval.
+    pub(crate) fn seal(&mut self, log_bytes: u32) {
+        self.tail = Some((log_bytes, self.chain.finish()));
+    }
+
+    /// The end of the interval that starts at `position`, and the checksum of its batch headers.
+    pub(crate) fn interval_at(&self, position: u32) -> Option<(u32, u32)> {
+        let at = self.entries.binary_search_by_key(&position, |entry| entry.position).ok()?;
+        self.entries.get(at + 1).map(|next| (next.position, next.header_chain)).or(self.tail)
+    }
+
     /// Whether these entries are a prefix of those of `whole`, another index of the same segment.
     #[must_use]
     pub fn agrees_with(&self, whole: &Self) -> bool {
@@ -129,7 +143,8 @@ impl SegmentIndex {
             out.extend_from_slice(&entry.position.to_be_bytes());
             out.extend_from_slice(&entry.max_timestamp_before.to_be_bytes());
             out.extend_from_slice(&entry.header_chain.to_be_bytes());
-            out.extend_from_slice(&[0; 4]);
+            let tail = self.tail.filter(|_| Some(entry) == self.entries.last());
+            out.extend_from_slice(&tail.map_or(0, |(_, chain)| chain).to_be_bytes());
         }
         assert_eq!(
             out.len(),
@@ -171,7 +186,9 @@ impl SegmentIndex {
             return None;
         }
         let max_timestamp = entries.last().map_or(-1, |last| last.max_timestamp_before);
-        Some(Self { entries, max_timestamp, chain: crc32c::Digest::default() })
+        let chain = u32::from_be_bytes(*body.last_chunk()?);
+        let tail = (count > 0 && chain != 0).then_some((length as u32, chain));
+        Some(Self { entries, max_timestamp, chain: crc32c::Digest::default(), tail })
     }
 }
 

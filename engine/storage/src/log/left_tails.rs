@@ -173,6 +173,19 @@ impl LeftTails {
     /// It searches the paths recorded in the directories, and `memory_dir`. Abandoned files are
     /// removed.
     pub async fn find(data: &[(PathBuf, DirectoryId)], memory_dir: Option<&Path>) -> Self {
+        Self::search(data, memory_dir, true).await
+    }
+
+    /// Like `find`, but changes no file.
+    pub async fn examine(data: &[(PathBuf, DirectoryId)]) -> Self {
+        Self::search(data, None, false).await
+    }
+
+    async fn search(
+        data: &[(PathBuf, DirectoryId)],
+        memory_dir: Option<&Path>,
+        cleans: bool,
+    ) -> Self {
         let mut dirs: BTreeSet<PathBuf> = memory_dir.into_iter().map(Path::to_owned).collect();
         for (dir, _) in data {
             for name in [LOCATION_FILE, PREVIOUS_LOCATION_FILE] {
@@ -194,7 +207,7 @@ impl LeftTails {
         let owner = &data[0].0;
         dirs.iter()
             .flat_map(|dir| OrphanedMemory::find(dir, owner))
-            .for_each(|one| left.scan_file(one, owner));
+            .for_each(|one| left.scan_file(one, owner, cleans));
         left.unusable.extend(dirs.iter().flat_map(|dir| OrphanedMemory::unusable(dir)));
         left.found_runs.extend(left.unusable.iter().filter_map(|(path, _)| Run::of(path)));
         left
@@ -275,7 +288,7 @@ impl LeftTails {
         Run::of(memory).is_some_and(|run| self.runs.values().any(|runs| runs.contains(&run)))
     }
 
-    fn scan_file(&mut self, memory: OrphanedMemory, owner: &Path) {
+    fn scan_file(&mut self, memory: OrphanedMemory, owner: &Path, cleans: bool) {
         let corrupt = Cell::new(0);
         let is_whole = |label: &_| {
             corrupt.set(corrupt.get() + usize::from(!is_label(label)));
@@ -292,15 +305,15 @@ impl LeftTails {
         if is_ours {
             self.corrupt_slabs += corrupt.get();
         }
-        let is_old = memory.orphaned_for() > ABANDONED_AFTER;
+        let is_old = cleans && memory.orphaned_for() > ABANDONED_AFTER;
         // A file with corrupt slab labels stays until the broker that owns it has started and
         // reported them, or until it is abandoned.
-        if chunks.is_empty() && (corrupt.get() == 0 || is_old) {
+        if cleans && chunks.is_empty() && (corrupt.get() == 0 || is_old) {
             let _ = memory.remove();
             return;
         }
         // The file may stay for a long time, so free its unused parts.
-        let _ = memory.shrink(&chunks);
+        let _ = cleans.then(|| memory.shrink(&chunks));
         let (number, mut is_others) = (self.memories.len(), false);
         for chunk in chunks {
             let Some((directory, partition, slab)) = KeptSlab::of(&chunk) else { continue };

@@ -490,6 +490,12 @@ impl Log {
         self.state.borrow().epochs.latest()
     }
 
+    /// Each leader epoch with the offset of its first record.
+    #[must_use]
+    pub fn epoch_starts(&self) -> Vec<(LeaderEpoch, Offset)> {
+        self.state.borrow().epochs.starts().to_vec()
+    }
+
     /// The leader epoch that appended `offset`.
     #[must_use]
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {

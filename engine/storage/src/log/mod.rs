@@ -16,6 +16,7 @@ pub mod leader_epochs;
 pub mod left_tails;
 pub mod retention;
 // The module has the name of its main type.
+pub(crate) mod examination;
 #[allow(clippy::module_inception)]
 pub mod log;
 pub mod moving;
@@ -24,9 +25,12 @@ mod preallocate;
 pub(crate) mod read;
 pub(crate) mod recovery;
 pub mod refill;
+pub(crate) mod scanner;
 pub mod scrub;
 pub(crate) mod segment;
 pub(crate) mod segment_files;
+pub mod side_files;
+pub(crate) mod source;
 pub mod tail_cache;
 mod tail_read;
 pub(crate) mod timestamps;

@@ -2,22 +2,27 @@
 //! write from corruption.
 //!
 //! Everything that the journals record as durable must be there. If it is not, the log is corrupt:
-//! nothing is truncated, and the log does not open. Later bytes were never acknowledged as durable,
-//! and are kept as far as they are valid batches. The work is bounded by the journal and the
-//! unsynced bytes, not by the size of the log.
+//! nothing is truncated, and the log does not open. Later bytes are kept as far as they are valid
+//! batches. An invalid rest is doubtful, because it may have been acknowledged, and goes to the
+//! quarantine. The work is bounded by the journal and the unsynced bytes, not by the size of the log.
 
 use crate::StorageError;
 use crate::directory::log_dir::LogDir;
+use crate::directory::quarantine::{self, Quarantined};
 use crate::journal::frame::LogPosition;
 use crate::journal::replay::{JournaledAppend, PartitionNotes};
+use crate::log::examination::{Tail, complete, deleted_all, examine_tail};
 use crate::log::index::SegmentIndex;
 use crate::log::leader_epochs::LeaderEpochs;
 use crate::log::left_tails::{KeptSlab, continuing_batches};
 use crate::log::log::{Log, block_floor, open_file};
 use crate::log::recovery::{Walk, Walked, walk_into};
-use crate::log::retention::{START_FILE, decode_start};
+use crate::log::retention::decode_start;
+use crate::log::scanner::Scanner;
 use crate::log::segment::{Header, LogSegment};
 use crate::log::segment_files::SegmentFiles;
+use crate::log::side_files::START_FILE;
+use crate::log::source::Source;
 use crate::log::truncate::{KeptSegment, truncate_files};
 use model::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use model::{LeaderEpoch, LogSettings, Offset, TopicPartition};
@@ -29,15 +34,15 @@ use std::path::Path;
 use std::rc::Rc;
 
 /// What recovery did to a log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct Recovered {
     /// The bytes written to segments from the journal and from shared memory.
     pub replayed_bytes: u64,
     /// The number of bytes of valid batches that recovery found, and kept, after the last position
     /// that the journal records as fsynced.
     pub found_bytes: u64,
-    /// Whether a torn write at the end was truncated.
-    pub was_torn: bool,
+    /// The invalid end of the log that was truncated, if any.
+    pub doubtful: Option<Quarantined>,
     /// Whether shared memory had a complete batch after the log end that is corrupt or out of
     /// sequence.
     pub left_batches_behind: bool,
@@ -91,7 +96,10 @@ impl Log {
         if let Some(damage) = &notes.corruption {
             return Err(damage.clone());
         }
-        complete(&dir, &files, notes, log_start, &mut bases)?;
+        if let Some((base, what)) = complete(&files, notes, log_start, &mut bases) {
+            let path = LogSegment::new(base).log_path(&dir);
+            return Err(StorageError::Corrupt { path, position: 0, what });
+        }
         remove_deleted(&dir, log_start, &files, &mut bases)?;
         let mut segments = segments_of(home, &dir, &files, &bases)?;
         let epochs_path = dir.join("epochs");
@@ -139,7 +147,7 @@ impl Log {
 }
 
 /// Removes the files that compacted segments have superseded, and unfinished compaction output.
-async fn remove_obsolete(dir: &Path, files: &SegmentFiles) -> Result<(), StorageError> {
+pub(crate) async fn remove_obsolete(dir: &Path, files: &SegmentFiles) -> Result<(), StorageError> {
     if !files.obsolete.is_empty() {
         // Sync first, so that the segments that replaced them cannot be lost after they are gone.
         let synced = fs::sync_dir(dir).await;
@@ -148,60 +156,6 @@ async fn remove_obsolete(dir: &Path, files: &SegmentFiles) -> Result<(), Storage
     for name in &files.obsolete {
         let path = dir.join(name);
         fs::remove_file(&path).map_err(|error| StorageError::of(&path, "unlink", &error))?;
-    }
-    Ok(())
-}
-
-/// Returns corrected journal state for a log whose records were all deleted up to `start`, or
-/// `None` for any other log. In such a log, the segment with the last fsynced position is gone,
-/// though older deleted segments may have reappeared after a power loss.
-fn deleted_all(start: Offset, bases: &[Offset], notes: &PartitionNotes) -> Option<PartitionNotes> {
-    let synced_in = notes.synced.unwrap_or_default().segment;
-    let is_gone = bases.last().is_none_or(|last| *last < synced_in);
-    (is_gone && start >= notes.durable()).then(|| PartitionNotes {
-        synced: Some(LogPosition { segment: start, position: 0, offset: start }),
-        log_start: Some(start),
-        missed_below: notes.missed_below,
-        appends: Vec::new(),
-        kept: Vec::new(),
-        pending_truncation: None,
-        corruption: notes.corruption.clone(),
-    })
-}
-
-/// Checks that the first and the last required segment exist, and adds an active segment that has
-/// no file yet to `bases`.
-fn complete(
-    dir: &Path,
-    files: &SegmentFiles,
-    notes: &PartitionNotes,
-    log_start: Option<Offset>,
-    bases: &mut Vec<Offset>,
-) -> Result<(), StorageError> {
-    let missing = |base, what| {
-        let path = LogSegment::new(base).log_path(dir);
-        Err(StorageError::Corrupt { path, position: 0, what })
-    };
-    let synced = notes.synced.unwrap_or_default();
-    if bases.last().is_none_or(|last| *last < synced.segment) {
-        // The previous segment was sealed and this one is still empty. It gets its file with its
-        // first write.
-        if synced.position > 0 {
-            return missing(synced.segment, "a segment with acknowledged records is missing");
-        }
-        bases.push(synced.segment);
-    }
-    if let Some(end) = bases.last().and_then(|last| files.compacted_at(*last)) {
-        // Only closed segments are compacted, so the active segment follows and has no file yet.
-        bases.push(end.end);
-    }
-    let begins_at = log_start.unwrap_or_default();
-    let is_known = notes.synced.is_some();
-    if is_known && bases.first().is_some_and(|first| *first > begins_at) {
-        return missing(
-            begins_at,
-            "the first segment is missing, and its records were not deleted",
-        );
     }
     Ok(())
 }
@@ -248,13 +202,15 @@ async fn epochs_until(
 async fn load_epochs(path: &Path) -> Result<Option<LeaderEpochs>, StorageError> {
     match fs::read(path).await {
         Ok(bytes) => Ok(LeaderEpochs::decode(&bytes)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::NotFound || fs::is_unreadable(&error) => {
+            Ok(None)
+        }
         Err(error) => Err(StorageError::of(path, "read", &error)),
     }
 }
 
 /// Finishes a truncation that a crash interrupted.
-async fn finish_truncation(
+pub(crate) async fn finish_truncation(
     home: &Rc<LogDir>,
     dir: &Path,
     files: &SegmentFiles,
@@ -330,7 +286,9 @@ fn length_of(file: &File, path: &Path) -> Result<u64, StorageError> {
 }
 
 /// Scans the active segment from its synced position, appends what shared memory holds, and
-/// truncates a torn write. Returns the log end offset.
+/// truncates a doubtful end. Returns the log end offset.
+///
+/// Long: the steps share the result of one scan.
 async fn recover_active(
     home: &Rc<LogDir>,
     dir: &Path,
@@ -376,9 +334,12 @@ async fn recover_active(
         return Err(StorageError::Corrupt { path, position: u64::from(end), what });
     }
     recovered.found_bytes = u64::from(end.saturating_sub(from.position));
-    recovered.was_torn = !rest_is_empty;
     let moved = end != from.position;
-    if !rest_is_empty {
+    if !rest_is_empty || notes.is_closed_without_journal() && length > u64::from(end) {
+        recovered.doubtful = Box::pin(set_tail_aside(home, dir, active, found, notes)).await?;
+    }
+    // Closing the log truncates any other segment, with the stray batches that a power loss left.
+    if !rest_is_empty || end == 0 && length > 0 {
         let cut = file.set_len(u64::from(end));
         cut.map_err(|error| StorageError::of(&path, "truncate", &error))?;
     }
@@ -399,6 +360,27 @@ async fn recover_active(
     active.index = (from.position == 0).then_some(index);
     active.index_length = (!moved && rest_is_empty && !home.was_unclean.get()).then_some(end);
     Ok(log_end)
+}
+
+/// Copies the doubtful bytes after the last valid batch to the quarantine.
+async fn set_tail_aside(
+    home: &LogDir,
+    dir: &Path,
+    active: &LogSegment,
+    Walked { end, log_end, .. }: Walked,
+    notes: &PartitionNotes,
+) -> Result<Option<Quarantined>, StorageError> {
+    let path = active.log_path(dir);
+    let (mut source, mut scanner) = (Source::open(&path, home.direct)?, Scanner::new(active, None));
+    scanner.seek(end, log_end);
+    match examine_tail(&scanner, &mut source, notes).await? {
+        Tail::Empty => Ok(None),
+        Tail::Doubtful(range) => quarantine::keep(home.path(), &mut source, range).await.map(Some),
+        Tail::Corrupt => {
+            let what = "the batch is invalid, and intact batches follow it";
+            Err(StorageError::Corrupt { path, position: end.into(), what })
+        }
+    }
 }
 
 /// Scans a segment to its end, writes the batches from shared memory that continue it, and scans
@@ -512,14 +494,7 @@ pub(crate) async fn apply(
     notes: &PartitionNotes,
     bases: &mut Vec<Offset>,
 ) -> Result<u64, StorageError> {
-    let synced = notes.synced.unwrap_or_default();
-    // Only the last segment can lack bytes: a segment is sealed and fsynced before anything of the
-    // next is journaled.
-    let last = bases.last().copied().unwrap_or_default().max(synced.segment);
-    let last = notes.appends.iter().map(|append| append.at.segment).max().unwrap_or(last).max(last);
-    let is_pending =
-        |append: &&JournaledAppend| append.end > synced.offset && append.at.segment == last;
-    let mut pending = notes.appends.iter().filter(is_pending).peekable();
+    let mut pending = notes.pending_appends(bases).peekable();
     let end_of =
         |append: &JournaledAppend| u64::from(append.at.position) + append.bytes.len() as u64;
     let (mut written, reach) = (0, pending.clone().map(end_of).max().unwrap_or(0));

@@ -111,7 +111,8 @@ impl Log {
         let (mut offset, mut total) = (offset, 0);
         while offset >= self.log_start() && offset < below {
             let left = bytes_max.saturating_sub(total);
-            let read = self.read_disk_once(via, offset, left, below, out).await?;
+            let read = self.read_disk_once(via, offset, left, below, out).await;
+            let read = read.inspect_err(|error| self.on_unreadable(offset, error))?;
             (total, offset) = (total + read.bytes, read.next);
             // Compaction leaves empty batches, and some clients do not get past a response that has
             // only those.
@@ -257,6 +258,16 @@ impl Log {
             segment.index.as_ref().filter(|_| is_loaded).map_or(&[][..], SegmentIndex::entries);
         let offsets = entries.iter().map(|e| segment.base.plus(i64::from(e.relative_offset)));
         offsets.into_iter().find(|at| *at > offset).unwrap_or(next).max(offset.plus(1))
+    }
+
+    /// Records a missing or unreadable file as corruption, so that it is reported and repaired.
+    pub(super) fn on_unreadable(&self, offset: Offset, error: &StorageError) {
+        if matches!(error, StorageError::Io { .. }) && !error.is_transient() && !self.is_offline() {
+            let state = self.state.borrow();
+            let segment = &state.segments[state.segment_of(offset)];
+            let from = segment.index.as_ref().map_or(0, |at| at.floor(offset.since(segment.base)));
+            self.home().corruptions.borrow_mut().insert(self.id, (segment.base, from..=u32::MAX));
+        }
     }
 
     /// Records corruption at `position` of a segment and returns the error. It first evicts the

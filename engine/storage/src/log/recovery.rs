@@ -4,6 +4,7 @@
 use crate::StorageError;
 use crate::log::index::{SegmentIndex, header_of};
 use crate::log::leader_epochs::LeaderEpochs;
+use crate::log::verifier::Head;
 use model::limits::{
     BATCH_HEADER_BYTES, DISK_BLOCK_BYTES, REQUEST_BYTES_MAX_DEFAULT, SEGMENT_BYTES_MAX,
 };
@@ -91,9 +92,8 @@ pub(crate) async fn walk(
                 _ => break,
             }
             let Ok((batch, _)) = RecordBatch::split_first(rest) else { break 'read };
-            let follows = batch.base_offset() == next || walk.gaps && batch.base_offset() > next;
-            let good = follows
-                && batch.last_offset_delta() >= 0
+            let head = Head(*rest.first_chunk().expect("a batch has a header"));
+            let good = head.fits(&(next..Offset(i64::MAX)), walk.gaps, u32::MAX)
                 && last_epoch <= batch.leader_epoch()
                 && (!walk.check_crc || batch.crc_matches());
             if !good {

@@ -7,10 +7,11 @@
 use crate::StorageError;
 use crate::log::log::{Log, block_floor, open_file};
 use crate::log::read::Reading;
-use crate::log::recovery::{Walk, walk};
-use model::{LeaderEpoch, Offset, RecordBatch};
-use runtime::buffer::ChunkWriter;
+use crate::log::scanner::Piece;
+use crate::log::source::write_next;
+use model::{Offset, RecordBatch};
 use runtime::fs;
+use std::ops::Range;
 
 /// The outcome of a repair with another replica's batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +35,8 @@ struct CorruptBatch {
     position: u32,
     /// The offset after the last intact batch.
     offset: Offset,
+    /// The offset of the next intact batch.
+    end: Offset,
 }
 
 impl Log {
@@ -54,7 +57,23 @@ impl Log {
         if corrupt.is_none() {
             self.home().corruptions.borrow_mut().remove(&self.id);
         }
-        Ok(corrupt.map(|rot| rot.offset))
+        Ok(corrupt.map(|found| found.offset))
+    }
+
+    /// The corrupt offsets that a read has met, unless they are intact or deleted by now.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub async fn corrupt_offsets(&self) -> Result<Option<Range<Offset>>, StorageError> {
+        let offsets = {
+            let _reading = Reading::begin(self).await;
+            self.find_corrupt_batch().await?.map(|found| found.offset..found.end)
+        };
+        // A corrupt header of a deleted batch can still hide the first records.
+        let start = self.log_start();
+        let is_harmless = offsets.as_ref().is_some_and(|offsets| offsets.end <= start)
+            && self.read_disk(start, 1, start.plus(1), &mut Vec::new()).await.is_ok();
+        Ok(offsets.filter(|_| !is_harmless))
     }
 
     /// Overwrites the log's corrupt range with as many of `batches`, which come from another
@@ -90,52 +109,34 @@ impl Log {
             return Ok(None);
         };
         let segment = self.state.borrow().segment_of(base);
-        self.load_index(segment).await?;
-        let (path, plan) = {
+        let start = {
             let state = self.state.borrow();
             let known = &state.segments[segment];
-            if known.base != base {
+            if known.base != base || segment > state.written.segment {
                 return Ok(None);
             }
-            let entries = known.index.as_ref().map_or(&[][..], |index| index.entries());
-            // A corrupt length shows only at the next batch, so start at an earlier index entry.
-            let start = known.corrupt_at.map_or(*met.start(), |at| at.min(*met.start()));
-            let before = entries.iter().rfind(|entry| entry.position < start);
-            let behind = entries.iter().find(|entry| entry.position > *met.end());
-            let plan = Walk {
-                from: before.map_or(0, |entry| entry.position),
-                offset: base.plus(before.map_or(0, |entry| entry.relative_offset.into())),
-                to: behind.map_or(state.written_end(segment), |entry| entry.position).into(),
-                check_crc: true,
-                epoch: LeaderEpoch(i32::MIN),
-                gaps: known.compacted.is_some(),
-            };
-            (known.log_path(&self.dir()), plan)
+            known.corrupt_at.map_or(*met.start(), |at| at.min(*met.start()))
         };
-        let mut corrupt = CorruptBatch { segment, position: plan.from, offset: plan.offset };
-        let ends_at = self.state.borrow().segments.get(segment + 1).map(|next| next.base);
-        let pass = |batch: RecordBatch<'_>, position| {
-            // The CRC does not cover the offset, and after a gap any larger offset is in sequence.
-            let is_inside = ends_at.is_none_or(|end| batch.last_offset() < end);
-            if position == corrupt.position
-                && is_inside
-                && self.belongs_at(batch, corrupt.offset, plan.gaps)
-            {
-                corrupt.position += batch.bytes().len() as u32;
-                corrupt.offset = batch.last_offset().plus(1);
+        let mut scanner = self.scanner(segment, base).await;
+        let entries = scanner.index.entries();
+        // A corrupt length shows only at the next batch, so start at an earlier index entry.
+        let before = entries.iter().rfind(|entry| entry.position < start).copied();
+        let behind = entries.iter().find(|entry| entry.position > *met.end());
+        let to = behind.map_or(u32::MAX, |entry| entry.position);
+        if let Some(entry) = before.filter(|entry| entry.position > 0) {
+            scanner.seek(entry.position, base.plus(entry.relative_offset.into()));
+        }
+        let mut source = self.source(segment, &mut scanner)?;
+        while scanner.position < to
+            && let Some(piece) = scanner.next(&mut source).await?
+        {
+            if let Piece::Corrupt(found, _) = piece {
+                let (position, Range { start: offset, end }) =
+                    (found.positions.start, found.offsets);
+                return Ok(Some(CorruptBatch { segment, position, offset, end }));
             }
-        };
-        walk(&path, &open_file(&path, self.home().direct, false)?, plan, pass).await?;
-        if u64::from(corrupt.position) < plan.to {
-            return Ok(Some(corrupt));
         }
-        let mut state = self.state.borrow_mut();
-        let lacks_end =
-            state.segments.get(segment + 1).is_some_and(|next| corrupt.offset != next.base);
-        let known = &mut state.segments[segment];
-        if lacks_end && corrupt.position == known.end {
-            return Ok(Some(corrupt));
-        }
+        let known = &mut self.state.borrow_mut().segments[segment];
         if known.corrupt_at.take().is_some() {
             // The index ended at the corruption, so it must be rebuilt.
             (known.index, known.index_length) = (None, None);
@@ -162,13 +163,18 @@ impl Log {
                 state.segments[corrupt.segment].compacted.is_some(),
             )
         };
-        if room == 0 {
-            // The end of the file is missing.
+        let mut scanner = self.scanner(corrupt.segment, corrupt.offset).await;
+        let mut source = self.source(corrupt.segment, &mut scanner)?;
+        if room == 0 || (source.end as usize) < corrupt.position as usize + room {
+            // The file is missing, or its end.
             return Ok(Refilled::Mismatch);
         }
-        let here = self
-            .read_window(corrupt.segment, corrupt.position, room.min(batches.len() + 8))
-            .await?;
+        let here = corrupt.position..corrupt.position + room.min(batches.len() + 8) as u32;
+        let here = source.read(here).await?;
+        if source.has_failed {
+            // A write to a part of an unreadable block would fail, and take the directory offline.
+            return Ok(Refilled::Mismatch);
+        }
         let (mut len, mut due) = (0, corrupt.offset);
         while let Ok((batch, rest)) = RecordBatch::split_first(&batches[len..]) {
             let is_whole =
@@ -224,11 +230,7 @@ impl Log {
         // Write through the page cache, because whole blocks would make a sealed segment longer
         // than its batches.
         let file = open_file(&path, false, false)?;
-        let mut writer = ChunkWriter::with_capacity(bytes.len());
-        assert_eq!(writer.append(bytes), bytes.len(), "there is room for all");
-        let mut pieces = vec![writer.disk_range(0..bytes.len())];
-        let written = file.write_at(&mut pieces, corrupt.position.into(), false).await;
-        written.map_err(|error| StorageError::of(&path, "write", &error))?;
+        write_next((&file, &path), &mut corrupt.position.into(), bytes).await?;
         file.sync(true).await.map_err(|error| StorageError::of(&path, "fdatasync", &error))
     }
 }

@@ -9,12 +9,10 @@ use crate::journal::journal::Journaled;
 use crate::log::log::{Log, Reached};
 use crate::log::read::Reading;
 use crate::log::segment::LogSegment;
+use crate::log::side_files::START_FILE;
 use model::{Offset, Retention, crc32c};
 use runtime::fs;
 
-/// The name of the file in a partition's directory that stores the log start offset when the
-/// journal cannot record it.
-pub(crate) const START_FILE: &str = "start";
 const START_MAGIC: &[u8; 8] = b"WEIRSTRT";
 
 pub(super) fn encode_start(start: Offset) -> Vec<u8> {
@@ -259,6 +257,15 @@ impl Log {
     /// An I/O error.
     pub async fn store_start(&self, start: Offset) -> Result<(), StorageError> {
         self.store_side_file(START_FILE, &encode_start(start)).await
+    }
+
+    /// Writes the `start` file again, after it was found corrupt.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub async fn rewrite_start(&self) -> Result<(), StorageError> {
+        let _deleting = Deleting::begin(self).await;
+        self.store_start(self.log_start()).await
     }
 
     /// Removes the segments below the log start offset from the list, and returns them.

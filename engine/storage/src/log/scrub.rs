@@ -5,14 +5,15 @@
 //! bytes.
 
 use crate::StorageError;
-use crate::directory::log_dir::{LARGE_READ_BYTES, WINDOW_BYTES};
 use crate::log::index::SegmentIndex;
-use crate::log::log::{Log, LogState, block_floor, open_file};
+use crate::log::leader_epochs::LeaderEpochs;
+use crate::log::log::{Log, LogState};
 use crate::log::read::Reading;
+use crate::log::scanner::{Corruption, Piece, Scanner};
 use crate::log::segment_files::Compacted;
-use crate::log::verifier::{Bounds, Corruption, Verifier};
+use crate::log::side_files::{self, EPOCHS_FILE};
+use crate::log::source::{Source, Window};
 use model::Offset;
-use runtime::buffer::ChunkWriter;
 use runtime::fs;
 use std::io::ErrorKind;
 use std::ops::Range;
@@ -27,7 +28,7 @@ type Identity = (u64, Offset, Option<Compacted>);
 pub struct Scrub {
     /// The offsets that remain to be checked.
     offsets: Range<Offset>,
-    segment: Option<(Identity, Box<Verifier>)>,
+    segment: Option<(Identity, Box<Scanner>, Option<Window>)>,
 }
 
 /// The result of one step of the scrubber, which checks a part of a log for corruption.
@@ -62,16 +63,6 @@ impl LogState {
     fn identity(&self, index: usize) -> Identity {
         (self.history, self.segments[index].base, self.segments[index].compacted)
     }
-
-    fn with_bounds<T>(&self, index: usize, work: impl FnOnce(&Bounds<'_>) -> T) -> T {
-        assert!(index <= self.written.segment, "only written segments are verified");
-        let end_offset = match index < self.written.segment {
-            true => self.segments[index + 1].base,
-            false => self.written.offset,
-        };
-        let epoch_of = |offset| self.epochs.epoch_of(offset);
-        work(&Bounds { end: self.written_end(index), end_offset, epoch_of: &epoch_of })
-    }
 }
 
 impl Log {
@@ -99,105 +90,137 @@ impl Log {
         if pass.offsets.is_empty() {
             return Ok(step);
         }
-        let mut verifier = match pass.segment.take().filter(|(known, _)| *known == identity) {
-            Some((_, verifier)) => verifier,
-            None => Box::new(self.verifier(index, pass.offsets.start).await),
+        let (mut scanner, window) = match pass.segment.take().filter(|known| known.0 == identity) {
+            Some((_, scanner, window)) => (scanner, window),
+            None => (Box::new(self.scanner(index, pass.offsets.start).await), None),
         };
-        step.bytes = self.verify_piece(index, &mut verifier).await?;
-        let end_offset = self.state.borrow().with_bounds(index, |bounds| {
-            (verifier.position() == bounds.end).then(|| {
-                verifier.finish(bounds);
-                bounds.end_offset
-            })
-        });
-        let start = pass.offsets.start;
-        pass.offsets.start = end_offset.unwrap_or(verifier.verified_to()).max(start);
-        for mut found in verifier.found.drain(..).filter(|found| found.offsets.end > start) {
-            found.offsets.start = found.offsets.start.max(self.log_start());
-            step.corruptions.push(found);
+        let permit = self.home().acquire_file_permit(self).await;
+        let mut source = Source { window, ..self.source(index, &mut scanner)? };
+        while let Some(piece) = scanner.next(&mut source).await? {
+            let positions = match piece {
+                Piece::Intact(positions) => positions,
+                Piece::Corrupt(found, _) if found.offsets.end <= pass.offsets.start => {
+                    found.positions
+                }
+                Piece::Corrupt(mut found, _) => {
+                    found.offsets.start = found.offsets.start.max(pass.offsets.start);
+                    match step.corruptions.last_mut() {
+                        Some(last) if last.offsets.end == found.offsets.start => {
+                            last.offsets.end = found.offsets.end;
+                        }
+                        _ => step.corruptions.push(found.clone()),
+                    }
+                    found.positions
+                }
+            };
+            // The step ends before its second read, if the next batch is as large as this one.
+            let next_end = source.end.min(positions.end.saturating_add(positions.len() as u32));
+            if source.bytes_read > 0 && !source.has_read(next_end.saturating_sub(1)) {
+                break;
+            }
         }
-        if end_offset.is_some() || pass.offsets.is_empty() {
-            step.replaced_index = self.check_index(index, *verifier, end_offset.is_some()).await;
+        if self.is_offline() {
+            return Err(StorageError::Offline);
+        }
+        let window = source.window.take();
+        step.bytes = source.bytes_read;
+        drop((source, permit));
+        pass.offsets.start = pass.offsets.start.max(scanner.offsets.start);
+        if scanner.offsets.is_empty() || pass.offsets.is_empty() {
+            step.replaced_index = self.check_index(index, *scanner).await;
         } else {
-            pass.segment = Some((identity, verifier));
+            pass.segment = Some((identity, scanner, window));
         }
         Ok(step)
     }
 
-    /// Creates a `Verifier` that checks a segment from offset `from` on. A stored index is read for
+    /// Creates a scanner at the last index entry up to offset `from`. A stored index is read for
     /// it but not loaded into the log, which would keep the indexes of all segments in memory.
-    async fn verifier(&self, index: usize, from: Offset) -> Verifier {
+    pub(super) async fn scanner(&self, index: usize, from: Offset) -> Scanner {
         let (path, loaded) = {
             let segment = &self.state.borrow().segments[index];
-            (segment.index_path(&self.dir()), segment.index.clone())
+            let loaded = segment.index.clone().filter(|_| segment.corrupt_at.is_none());
+            (segment.index_path(&self.dir()), loaded)
         };
         let known = match loaded {
             Some(loaded) => Some(loaded),
             None => fs::read(&path).await.ok().and_then(|bytes| self.decode_index(index, &bytes)),
         };
         assert!(index <= self.state.borrow().written.segment, "a read keeps its segment");
-        let entries = known.map_or(Vec::new(), |known| known.entries().to_vec());
         let segment = &self.state.borrow().segments[index];
-        Verifier::new(segment.base, segment.compacted.is_some(), entries, from)
+        let mut scanner = Scanner::new(segment, known);
+        let entry = scanner.index.entry_before(from.since(segment.base)).copied();
+        if let Some(entry) = entry.filter(|entry| entry.position > 0) {
+            scanner.seek(entry.position, segment.base.plus(entry.relative_offset.into()));
+        }
+        scanner
     }
 
     fn decode_index(&self, index: usize, bytes: &[u8]) -> Option<SegmentIndex> {
         SegmentIndex::decode(bytes, self.state.borrow().written_end(index).into())
     }
 
-    /// Reads the next piece of a segment from its file, never from the tail cache, and feeds it to
-    /// `verifier`. Returns the number of bytes read.
-    async fn verify_piece(
+    /// Opens the written part of a segment's file, never the tail cache, and gives the scanner the
+    /// current end of the segment. A file that cannot be opened counts as missing.
+    pub(super) fn source(
         &self,
         index: usize,
-        verifier: &mut Verifier,
-    ) -> Result<usize, StorageError> {
-        let (position, end) = (verifier.position(), self.state.borrow().written_end(index));
-        assert!(position <= end, "a segment shrinks only with a new history");
-        if position == end {
-            return Ok(0);
+        scanner: &mut Scanner,
+    ) -> Result<Source, StorageError> {
+        let (state, home) = (self.state.borrow(), self.home());
+        assert!(index <= state.written.segment, "only written segments are verified");
+        scanner.epochs.clone_from(&state.epochs);
+        scanner.offsets.end = match index < state.written.segment {
+            true => state.segments[index + 1].base,
+            false => state.written.offset,
+        };
+        let mut source =
+            match Source::open(&state.segments[index].log_path(&self.dir()), home.direct) {
+                Err(error) if error.is_transient() => return Err(error),
+                opened => opened.unwrap_or_default(),
+            };
+        (source.end, source.home) = (source.end.min(state.written_end(index)), Some(home));
+        Ok(source)
+    }
+
+    /// Returns the names of the corrupt small files of this log.
+    pub async fn scrub_side_files(&self) -> Vec<&'static str> {
+        let mut corrupt = side_files::corrupt(&self.dir()).await;
+        // A flush stores the epochs that it has not stored yet.
+        let known = || {
+            let state = self.state.borrow();
+            (state.epochs_stored && !self.is_offline()).then(|| state.epochs.clone())
+        };
+        let before = known();
+        let stored = fs::read(&self.dir().join(EPOCHS_FILE)).await;
+        let stored = stored.ok().and_then(|bytes| LeaderEpochs::decode(&bytes));
+        if stored.is_some() && before.is_some() && stored != before && known() == before {
+            corrupt.push(EPOCHS_FILE);
         }
-        let (home, from) = (self.home(), block_floor(position));
-        let wanted = (position - from) as usize..LARGE_READ_BYTES.min((end - from) as usize);
-        let path = self.state.borrow().segments[index].log_path(&self.dir());
-        let _place = home.acquire_file_permit(self).await;
-        let read = async {
-            let file = open_file(&path, home.direct, false)?;
-            let pooled = home.windows.borrow_mut().take();
-            let buffer = pooled.unwrap_or_else(|| ChunkWriter::with_capacity(WINDOW_BYTES));
-            let blocks = wanted.end.next_multiple_of(model::limits::DISK_BLOCK_BYTES);
-            let (read, buffer) = file.read_at(buffer, from.into(), blocks).await;
-            let bytes = buffer.share(0..buffer.filled());
-            if home.windows.borrow().spare() < home.windows_kept.get() {
-                home.windows.borrow_mut().retire(buffer);
-            }
-            read.map(|_| bytes).map_err(|error| StorageError::of(&path, "read", &error))
-        };
-        let bytes = match read.await {
-            Err(error) if error.is_transient() => return Err(error),
-            _ if self.is_offline() => return Err(StorageError::Offline),
-            read => read.ok(),
-        };
-        let piece = bytes.as_ref().and_then(|all| all.get(wanted.start..wanted.end.min(all.len())));
-        self.state.borrow().with_bounds(index, |bounds| match piece {
-            Some(piece) if !piece.is_empty() => verifier.feed(piece, bounds),
-            _ => verifier.skip(bounds),
-        });
-        Ok(wanted.len())
+        corrupt
+    }
+
+    /// Writes the leader epoch checkpoint again, after it was found corrupt or outdated.
+    ///
+    /// # Errors
+    /// An I/O error, or the log is offline.
+    pub async fn rewrite_epochs(&self) -> Result<(), StorageError> {
+        self.begin_flush().await;
+        self.state.borrow_mut().epochs_stored = false;
+        let stored =
+            if self.is_offline() { Err(StorageError::Offline) } else { self.sync_metadata().await };
+        self.end_flush(stored)
     }
 
     /// Replaces a segment's index if its file is corrupt or contradicts the verified batches.
-    async fn check_index(
-        &self,
-        index: usize,
-        verifier: Verifier,
-        is_whole: bool,
-    ) -> Option<PathBuf> {
+    async fn check_index(&self, index: usize, scanner: Scanner) -> Option<PathBuf> {
         let path = self.state.borrow().segments[index].index_path(&self.dir());
-        let position = verifier.position();
-        assert!(verifier.found.is_empty(), "the findings were taken before");
-        let rebuilt = verifier.rebuilt.filter(|_| is_whole);
-        let is_intact = match fs::read(&path).await {
+        let position = scanner.position;
+        let mut rebuilt = scanner.rebuilt.filter(|_| scanner.offsets.is_empty());
+        if self.state.borrow().segments[index].compacted.is_some() {
+            rebuilt.iter_mut().for_each(|own| own.seal(position));
+        }
+        let is_intact = match fs::read_uncached(&path).await {
             // The active segment's index may have grown since the last step.
             Ok(bytes) => self.decode_index(index, &bytes).is_some_and(|stored| {
                 let agrees =
@@ -232,7 +255,7 @@ impl Log {
     /// replica. Returns false if another range of this log is already recorded.
     pub fn mark_for_repair(&self, corruption: &Corruption) -> bool {
         assert!(!corruption.offsets.is_empty(), "a corrupt range has offsets");
-        let (home, at) = (self.home(), corruption.position);
+        let (home, at) = (self.home(), corruption.positions.start);
         let mut marks = home.corruptions.borrow_mut();
         !marks.contains_key(&self.id)
             && marks.insert(self.id, (corruption.segment, at..=at)).is_none()

@@ -7,10 +7,10 @@
 use crate::StorageError;
 use crate::journal::frame::{Entry, EntryKind, LogPosition};
 use crate::journal::journal::Journaled;
-use crate::log::compact::CLEANED_FILE;
 use crate::log::index::SegmentIndex;
 use crate::log::log::{Log, Reached, block_floor, new_history, open_file};
 use crate::log::segment::LogSegment;
+use crate::log::side_files::CLEANED_FILE;
 use model::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use model::{Offset, RecordBatch};
 use runtime::buffer::ChunkWriter;

@@ -9,7 +9,7 @@ use crate::directory::log_dir::DISK_READ_BYTES;
 use crate::log::index::SegmentIndex;
 use crate::log::log::Log;
 use crate::log::read::{Reading, Via};
-use crate::log::verifier::{Bounds, Verifier};
+use crate::log::verifier::Verifier;
 use model::{LeaderEpoch, Offset};
 use runtime::buffer::SharedBytes;
 use runtime::page_cache::{Check, FileRange, NewCheck};
@@ -71,20 +71,9 @@ struct Span {
 impl Span {
     /// Checks that bytes are exactly this span's batches, with their CRCs, offsets and leader epoch.
     fn check(&self) -> Check {
-        let (start, end_offset, epoch) = (self.offsets.start, self.offsets.end, self.epoch);
-        let end = self.positions.len() as u32;
-        let mut verifier = Verifier::new(start, false, Vec::new(), start);
-        verifier.rebuilt = None;
-        Box::new(move |bytes| {
-            let bounds = Bounds { end, end_offset, epoch_of: &|_| Some(epoch) };
-            verifier.feed(bytes, &bounds);
-            if verifier.position() < end {
-                return verifier.is_intact();
-            }
-            verifier.finish(&bounds);
-            // Some clients do not get past a response of empty batches.
-            verifier.is_intact() && verifier.has_records
-        })
+        let bytes = self.positions.len() as u32;
+        let mut verifier = Verifier::new(self.offsets.clone(), bytes, self.epoch);
+        Box::new(move |bytes| verifier.feed(bytes))
     }
 }
 
@@ -120,7 +109,7 @@ impl Log {
             // The guard ends with this block: a second one could deadlock with a segment removal.
             let _reading = Reading::begin(self).await;
             let index = self.state.borrow().segment_of(offset);
-            self.load_index(index).await?;
+            self.load_index(index).await.inspect_err(|error| self.on_unreadable(offset, error))?;
             if let Some(span) = self.span_at(index, offset, bytes_max, below) {
                 assert!(span.offsets.contains(&offset), "the span has the requested offset");
                 below = span.offsets.end;

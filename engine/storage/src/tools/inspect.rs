@@ -5,25 +5,23 @@ use crate::directory::catalog::Catalog;
 use crate::directory::superblock::Superblock;
 use crate::journal::frame::EntryKind;
 use crate::journal::known::KnownJournal;
-use crate::journal::replay::scan;
+use crate::journal::replay::{PartitionNotes, replay, scan};
+use crate::log::examination::{Examination, SegmentScan};
 use crate::log::index::SegmentIndex;
 use crate::log::leader_epochs::LeaderEpochs;
 use crate::log::left_tails::{KeptSlab, is_label};
-use crate::log::recovery::{Walk, Walked, walk};
 use crate::log::retention::decode_start;
+use crate::log::scanner::{Corruption, Piece};
+use crate::log::segment::LogSegment;
 use crate::log::segment_files::parse_stem;
+use crate::log::side_files::{self, checked};
 use model::text::printable;
-use model::{Compression, LeaderEpoch, Offset, RecordBatch, crc32c};
-use runtime::buffer::ChunkWriter;
-use runtime::file::{File, OpenOptions};
+use model::{Compression, RecordBatch, TopicPartition};
 use runtime::fs;
 use runtime::left_memory::OrphanedMemory;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
-
-/// How far after an invalid batch to search for a valid one.
-const SEARCH_BYTES: usize = 8 * 1024 * 1024;
 
 /// The description of one file.
 #[derive(Debug, Default)]
@@ -48,7 +46,7 @@ pub async fn inspect(path: &Path, details: bool) -> Result<Inspected, StorageErr
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let mut out = Inspected::default();
     if let Some((base, compacted)) = name.strip_suffix(".log").and_then(parse_stem) {
-        segment(path, base, compacted.is_some(), details, &mut out).await?;
+        segment(path, LogSegment { compacted, ..LogSegment::new(base) }, details, &mut out).await?;
         return Ok(out);
     }
     if name.starts_with(runtime::lasting::NAME) {
@@ -64,7 +62,11 @@ pub async fn inspect(path: &Path, details: bool) -> Result<Inspected, StorageErr
         Some(b"WEIRPROD") => producers(&bytes, &mut out),
         Some(b"WEIRCLND") => cleaned(&bytes, &mut out),
         Some(b"WEIRSTRT") => start(&bytes, &mut out),
-        _ if name.ends_with(".idx") || name == "epochs" || name.starts_with("catalog") => {
+        _ if name.ends_with(".idx")
+            || side_files::ALL.contains(&&*name) && checked(&bytes).is_none()
+            || name.starts_with("catalog")
+            || name.starts_with("superblock") =>
+        {
             out.defects.push("the file header is not valid for this file type".to_owned());
         }
         _ if path.parent().is_some_and(|dir| dir.ends_with("journal")) => {
@@ -91,32 +93,69 @@ pub fn time_of(unix_ms: i64) -> String {
     model::calendar::format_rfc3339(unix_ms)
 }
 
+/// Places a segment in its log, whose other files show what it must hold. Returns its number there.
+async fn locate(path: &Path, segment: LogSegment) -> Result<(Examination, usize), StorageError> {
+    let path = std::path::absolute(path).map_err(|error| StorageError::of(path, "open", &error))?;
+    let dir = path.parent().expect("a file is in a directory");
+    let id = dir.file_name().and_then(|name| TopicPartition::parse(name.to_str()?));
+    let data_dir = dir.parent().filter(|root| root.ends_with("partitions")).and_then(Path::parent);
+    if let Some((id, data_dir)) = id.zip(data_dir) {
+        let mut log = Examination::of(dir, &PartitionNotes::default()).await?;
+        if let Some(number) = log.segments.iter().position(|one| one.log_path(dir) == path) {
+            if number + 1 == log.segments.len() {
+                let synced = replay(data_dir).await.ok().and_then(|it| it.notes_of(id).synced);
+                (log.notes.synced, log.notes.was_closed) = (synced, true);
+            }
+            return Ok((log, number));
+        }
+    }
+    Ok((Examination::of_file(dir, segment), 0))
+}
+
+fn describe(batch: RecordBatch<'_>, position: u32, codec: &str) -> String {
+    format!(
+        "  at {position}: offsets {}..={}, {} records, {} bytes, {codec}, epoch {}, producer {}, \
+         max timestamp {}\n",
+        batch.base_offset(),
+        batch.last_offset(),
+        batch.record_count(),
+        batch.bytes().len(),
+        batch.leader_epoch(),
+        batch.producer_id(),
+        time_of(batch.max_timestamp())
+    )
+}
+
 async fn segment(
     path: &Path,
-    base: Offset,
-    compacted: bool,
+    segment: LogSegment,
     details: bool,
     out: &mut Inspected,
 ) -> Result<(), StorageError> {
-    let file = File::open(path, OpenOptions::default());
-    let file = file.map_err(|error| StorageError::of(path, "open", &error))?;
-    let length = file.len().map_err(|error| StorageError::of(path, "stat", &error))?;
-    let plan = Walk {
-        from: 0,
-        offset: base,
-        to: u64::MAX,
-        check_crc: true,
-        epoch: LeaderEpoch(i32::MIN),
-        gaps: compacted,
-    };
-    let (mut batches, mut records) = (0u64, 0u64);
+    let opened = runtime::file::File::open(path, runtime::file::OpenOptions::default());
+    opened.map_err(|error| StorageError::of(path, "open", &error))?;
+    let (base, kind) = (segment.base, segment.compacted.map_or("segment", |_| "compacted segment"));
+    let (log, number) = locate(path, segment).await?;
+    let mut scan = log.scan(number).await?;
+    let (mut batches, mut records, mut bytes, mut last) = (0u64, 0u64, 0, base);
     let (mut first_ms, mut last_ms) = (i64::MAX, i64::MIN);
     let mut codecs: BTreeMap<&str, u64> = BTreeMap::new();
-    let mut epochs: Vec<i32> = Vec::new();
-    let mut lines = String::new();
-    let mut rebuilt = SegmentIndex::new();
-    let walked = walk(path, &file, plan, |batch, position| {
-        batches += 1;
+    let (mut epochs, mut lines) = (Vec::new(), String::new());
+    while let Some(piece) = scan.next().await? {
+        let positions = match piece {
+            Piece::Intact(positions) => positions,
+            Piece::Corrupt(Corruption { offsets, positions, .. }, _) => {
+                let (at, first, last) = (positions.start, offsets.start, offsets.end.0 - 1);
+                let what = if positions.is_empty() { "missing" } else { "corrupt" };
+                out.defects.push(format!(
+                    "byte {at} (offset {first}): offsets {first} to {last} are {what}; see `weir repair`"
+                ));
+                continue;
+            }
+        };
+        let read = scan.source.read(positions.clone()).await?;
+        let Ok((batch, _)) = RecordBatch::split_first(&read) else { continue };
+        (batches, bytes, last) = (batches + 1, bytes + read.len(), batch.last_offset());
         records += u64::from(batch.record_count().unsigned_abs());
         first_ms = first_ms.min(batch.base_timestamp());
         last_ms = last_ms.max(batch.max_timestamp());
@@ -125,118 +164,42 @@ async fn segment(
         if epochs.last() != Some(&batch.leader_epoch().0) {
             epochs.push(batch.leader_epoch().0);
         }
-        let header = crate::log::index::header_of(batch);
-        rebuilt.on_batch(base, batch.base_offset(), position, header, batch.max_timestamp());
-        if details {
-            let _ = writeln!(
-                lines,
-                "  at {position}: offsets {}..={}, {} records, {} bytes, {codec}, epoch {}, \
-                 producer {}, max timestamp {}",
-                batch.base_offset(),
-                batch.last_offset(),
-                batch.record_count(),
-                batch.bytes().len(),
-                batch.leader_epoch(),
-                batch.producer_id(),
-                time_of(batch.max_timestamp())
-            );
-        }
-    })
-    .await?;
-    let kind = if compacted { "compacted segment" } else { "segment" };
+        lines.extend(details.then(|| describe(batch, positions.start, codec)));
+    }
     say!(out, "{kind} with base offset {base}: {batches} batches, {records} records");
     if batches > 0 {
         let codecs: Vec<_> = codecs.iter().map(|(name, n)| format!("{n} {name}")).collect();
-        say!(out, "  offsets {base} to {}, {} bytes", walked.log_end.0 - 1, walked.end);
+        say!(out, "  offsets {base} to {last}, {bytes} bytes");
         say!(out, "  timestamps {} to {}", time_of(first_ms), time_of(last_ms));
         say!(out, "  batches: {}; leader epochs {epochs:?}", codecs.join(", "));
     }
     out.text.push_str(&lines);
-    if length > u64::from(walked.end) {
-        describe_rest(path, &file, length, &walked, out).await?;
-    }
-    describe_index(path, walked.end, &rebuilt, out).await;
+    describe_end(&scan, out);
     Ok(())
 }
 
-/// Describes the bytes after the last valid batch.
-async fn describe_rest(
-    path: &Path,
-    file: &File,
-    length: u64,
-    walked: &Walked,
-    out: &mut Inspected,
-) -> Result<(), StorageError> {
-    let rest = length - u64::from(walked.end);
-    if walked.rest_is_empty {
-        say!(out, "  then {rest} bytes of preallocated space");
-    } else {
-        let follows = next_valid_batch(path, file, walked.end, walked.log_end).await?;
-        let place = format!("byte {} (offset {})", walked.end, walked.log_end);
-        out.defects.push(match follows {
-            Some((position, offset)) => format!(
-                "{place}: the batch is invalid; a valid batch with offset {offset} follows at \
-                 byte {position}"
-            ),
-            None => format!(
-                "{place}: {rest} bytes are not a valid batch; this is a torn write, unless the \
-                 journal shows that they were acknowledged"
-            ),
-        });
-    }
-    Ok(())
-}
-
-/// Reports whether a segment's stored index matches its batches.
-async fn describe_index(path: &Path, end: u32, rebuilt: &SegmentIndex, out: &mut Inspected) {
-    let index_path = path.with_extension("idx");
-    if let Ok(bytes) = fs::read(&index_path).await {
-        match SegmentIndex::decode(&bytes, u64::from(end)) {
-            Some(stored) if stored.agrees_with(rebuilt) => {
-                say!(out, "  the index matches the segment")
-            }
-            Some(_) => out.defects.push(format!(
-                "the index {} does not match the segment; remove the index, and the broker \
-                 rebuilds it",
-                index_path.display()
-            )),
-            None => out.defects.push(format!(
-                "the index {} is corrupt or belongs to another log; remove it, and the broker \
-                 rebuilds it",
-                index_path.display()
-            )),
+/// Describes the bytes after the last batch of a segment, and its index.
+fn describe_end(scan: &SegmentScan<'_>, out: &mut Inspected) {
+    let (end, offset) = (scan.scanner.position, scan.scanner.offsets.start);
+    match &scan.doubtful {
+        Some(rest) => out.defects.push(format!(
+            "byte {end} (offset {offset}): {} bytes are a torn or corrupt write; startup restores \
+             them from the journal, or moves them to the quarantine",
+            rest.len()
+        )),
+        None if scan.source.end > end => {
+            say!(out, "  then {} bytes of preallocated space", scan.source.end - end)
         }
+        None => {}
     }
-}
-
-/// Finds the first valid batch after position `from` whose base offset is above `missing`.
-async fn next_valid_batch(
-    path: &Path,
-    file: &File,
-    from: u32,
-    missing: Offset,
-) -> Result<Option<(u64, Offset)>, StorageError> {
-    let start = u64::from(from) + 1;
-    let (read, writer) =
-        file.read_at(ChunkWriter::with_capacity(SEARCH_BYTES), start, SEARCH_BYTES).await;
-    read.map_err(|error| StorageError::of(path, "read", &error))?;
-    let bytes = writer.bytes();
-    let found = (0..bytes.len()).find_map(|at| {
-        // Check the magic byte first, which rules out most positions.
-        if bytes.get(at + 16) != Some(&2) {
-            return None;
-        }
-        let (batch, _) = RecordBatch::split_first(&bytes[at..]).ok()?;
-        (batch.base_offset() > missing && batch.crc_matches())
-            .then(|| (start + at as u64, batch.base_offset()))
-    });
-    Ok(found)
-}
-
-/// The body of a file that ends with its CRC, if the CRC matches.
-fn checked(bytes: &[u8]) -> Option<&[u8]> {
-    let (body, crc) = bytes.split_last_chunk::<4>()?;
-    (u32::from_be_bytes(*crc) == crc32c::checksum(body)).then_some(body)
+    if scan.has_corrupt_index() {
+        out.defects.push(format!(
+            "the index {} does not match the segment; remove the index, and the broker rebuilds it",
+            scan.source.path.with_extension("idx").display()
+        ));
+    } else if out.defects.is_empty() && !scan.scanner.index.entries().is_empty() {
+        say!(out, "  the index matches the segment");
+    }
 }
 
 fn producers(bytes: &[u8], out: &mut Inspected) {
@@ -415,6 +378,9 @@ fn journal(bytes: &[u8], details: bool, out: &mut Inspected) {
     for at in &found.corrupt {
         out.defects
             .push(format!("a frame at byte {at} is unreadable, and later frames are intact"));
+    }
+    if found.doubtful.as_ref().is_some_and(|frame| frame.start == found.end) {
+        out.defects.push(format!("the last frame, at byte {}, is torn or corrupt", found.end));
     }
     let last = found.frames.len() - 1;
     for (number, (at, frame)) in found.frames.iter().enumerate() {

@@ -2,6 +2,8 @@
 //!
 //! In: a path. Out: a report, repaired files. Never: a running broker.
 
+mod gap;
 pub mod inspect;
+mod plan;
 pub mod repair;
-mod segment_check;
+mod rewrite;

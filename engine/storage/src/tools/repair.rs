@@ -1,504 +1,379 @@
-//! Checks a whole log directory without changing it, and removes the data that the operator chose
-//! to discard, for `weir repair`.
-//!
-//! The broker must be stopped, and the caller holds the directory's lock.
+//! `weir repair`: examines the log directories of a stopped broker, reports what is corrupt, and
+//! repairs what the operator has chosen.
 
 use crate::StorageError;
+use crate::directory::catalog::Catalog;
 use crate::directory::data_dir::DataDir;
-use crate::directory::log_dir::LogDir;
-use crate::directory::notes::{self, STOPPED_IN_EPOCH};
-use crate::journal::journal::Journal;
-use crate::journal::known::{JOURNAL_FILES, KnownJournals, journal_path};
+use crate::directory::notes::{self, MEMBER_OF};
+use crate::directory::small_files::{CATALOGS, SUPERBLOCKS, generation_of, is_corrupt};
+use crate::directory::superblock::Superblock;
 use crate::journal::replay::{PartitionNotes, Replay, replay_known};
-use crate::log::left_tails::KeptSlab;
-use crate::log::log::{Log, open_file};
-use crate::log::open::apply;
-use crate::log::recovery::{Walk, walk};
-use crate::log::segment::LogSegment;
-use crate::log::segment_files::{SegmentFiles, UNFINISHED};
-use crate::log::tail_cache::TailCache;
-use crate::tools::segment_check::SegmentCheck;
-use model::{BatchFilter, LeaderEpoch, LogSettings, Offset, TopicPartition};
-use runtime::buffer::ChunkWriter;
-use runtime::file::{File, OpenOptions};
-use runtime::{clock, fs};
-use std::collections::BTreeMap;
+use crate::log::left_tails::LeftTails;
+use crate::log::side_files::REMOTE_FILE;
+use crate::tools::plan::{Defect, Plan, SKIPPED_OFFSETS};
+use crate::tools::rewrite::{self, Chosen};
+use model::{Offset, TopicPartition};
+use runtime::fs;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
-use std::sync::Arc;
 
-/// The size of the journal files that a repair writes. The broker later resizes them as configured.
-const JOURNAL_FILE_BYTES: u64 = 8 * 1024 * 1024;
-
-/// The corruption of one partition.
-#[derive(Clone, Debug)]
-pub struct Finding {
-    /// The corrupt partition.
-    pub partition: TopicPartition,
-    /// The defect and its location.
-    pub what: StorageError,
-    /// The records below this offset are intact, and a truncation keeps them.
-    pub keeps_below: Offset,
-    /// The highest offset below which records are known to have been durable.
-    pub known_below: Offset,
-    /// The segment's base offset and the position at which to truncate. It is `None` if no file
-    /// needs truncating, and only the journal's record of the loss must be cleared.
-    truncate_at: Option<(Offset, u32)>,
-}
-
-/// The result of checking a log directory.
-#[derive(Debug, Default)]
-pub struct Examined {
-    /// The corruption that was found, at most one finding per partition.
-    pub findings: Vec<Finding>,
-    /// The number of partitions that were checked.
-    pub partitions: usize,
-    /// The number of segments that were checked.
-    pub segments: usize,
-    /// The size of their valid batches.
-    pub bytes: u64,
-    /// The batches with a valid CRC whose records no consumer can decode, because the client sent
-    /// them that way.
-    pub unreadable: Vec<Unreadable>,
-}
-
-/// The batches of one partition whose records cannot be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unreadable {
-    /// The partition of these batches.
-    pub partition: TopicPartition,
-    /// The base offset of the partition's first batch whose records cannot be decoded.
-    pub first: Offset,
-    /// The number of the partition's batches whose records cannot be decoded.
-    pub batches: u64,
-}
-
-/// Reads every batch of every partition under `data_dir`, and compares the logs with the journals.
-/// The journals in `known` must exist.
-///
-/// # Errors
-/// An I/O error.
-pub async fn examine(
-    data_dir: &Path,
-    known: &KnownJournals,
-) -> Result<(Examined, Replay), StorageError> {
-    let found = replay_known(data_dir, known).await?;
-    let root = data_dir.join("partitions");
-    let names = fs::list(&root).map_err(|error| StorageError::of(&root, "list", &error))?;
-    let mut examined = Examined::default();
-    for partition in names.iter().filter_map(|name| TopicPartition::parse(name)) {
-        let notes = found.notes_of(partition);
-        let dir = root.join(partition.to_string());
-        examined.partitions += 1;
-        if let Some(finding) =
-            examine_partition(partition, &dir, (&notes, synced(&notes)), &mut examined).await?
-        {
-            examined.findings.push(finding);
-        }
-    }
-    Ok((examined, found))
-}
-
-/// The offset below which the segments, and the epochs that describe them, were fsynced.
-fn synced(notes: &PartitionNotes) -> Offset {
-    notes.synced.map_or(Offset::ZERO, |synced| synced.offset)
-}
-
-async fn examine_partition(
-    partition: TopicPartition,
-    dir: &Path,
-    (notes, synced_below): (&PartitionNotes, Offset),
-    examined: &mut Examined,
-) -> Result<Option<Finding>, StorageError> {
-    let known_below = notes.durable();
-    let log_start = notes.log_start.unwrap_or_default();
-    let files = files_of(dir)?;
-    let bases = files.bases.clone();
-    let mut next = bases.first().copied().unwrap_or_default();
-    let mut check = SegmentCheck::new(dir, log_start, synced_below).await;
-    for (number, &base) in bases.iter().enumerate() {
-        let segment = LogSegment::of(&files, base);
-        let path = segment.log_path(dir);
-        let finding = |position: u32, keeps: Offset, what| {
-            // Nothing of a corrupt compacted segment is kept, because its name fixes its end
-            // offset.
-            let whole = segment.compacted.is_some();
-            Finding {
-                partition,
-                what: StorageError::Corrupt {
-                    path: path.clone(),
-                    position: u64::from(position),
-                    what,
-                },
-                keeps_below: if whole { base } else { keeps },
-                known_below: known_below.max(bases.last().copied().unwrap_or_default()),
-                truncate_at: Some((base, if whole { 0 } else { position })),
-            }
-        };
-        if base != next {
-            return Ok(Some(finding(0, next, "the previous segment ends at another offset")));
-        }
-        let walked = check.walk(dir, &segment).await?;
-        examined.segments += 1;
-        examined.bytes += u64::from(walked.end);
-        next = walked.log_end;
-        match bases.get(number + 1).copied() {
-            // This segment is below the log start offset, and about to be removed.
-            Some(to) if to <= log_start => next = to,
-            Some(to) if to != next => {
-                return Ok(Some(finding(walked.end, next, "the batch is invalid or out of order")));
-            }
-            Some(_) => {}
-            None => {
-                let end = with_journal(next, notes);
-                if end < known_below {
-                    let what = "an acknowledged batch is missing or unreadable";
-                    return Ok(Some(finding(walked.end, end, what)));
-                }
-            }
-        }
-    }
-    let unreadable = |(first, batches)| Unreadable { partition, first, batches };
-    examined.unreadable.extend(check.unreadable.map(unreadable));
-    Ok(of_all_segments(partition, dir, notes, next, bases.is_empty()))
-}
-
-/// For a partition whose existing segments are valid, reports whether the journal lost acknowledged
-/// records of it, or all its segments are missing.
-fn of_all_segments(
-    partition: TopicPartition,
-    dir: &Path,
-    notes: &PartitionNotes,
-    end: Offset,
-    has_none: bool,
-) -> Option<Finding> {
-    let known_below = notes.durable();
-    let finding = |what: StorageError| Finding {
-        partition,
-        what,
-        keeps_below: end,
-        known_below,
-        truncate_at: None,
-    };
-    if let Some(error) = &notes.corruption {
-        return Some(finding(error.clone()));
-    }
-    let log_start = notes.log_start.unwrap_or_default();
-    if has_none && with_journal(log_start, notes) < known_below {
-        let what = "the partition's segments are missing";
-        let (path, position) = (dir.to_owned(), 0);
-        return Some(finding(StorageError::Corrupt { path, position, what }));
-    }
-    None
-}
-
-/// The log end offset after the journaled appends that continue `end` are applied.
-fn with_journal(end: Offset, notes: &PartitionNotes) -> Offset {
-    notes.appends.iter().fold(
-        end,
-        |end, append| {
-            if append.at.offset <= end { end.max(append.end) } else { end }
-        },
-    )
-}
-
-fn files_of(dir: &Path) -> Result<SegmentFiles, StorageError> {
-    let names = fs::list(dir).map_err(|error| StorageError::of(dir, "list", &error))?;
-    Ok(SegmentFiles::of(&names))
-}
-
-/// The name of an empty marker file in the directory of a log that `repair_partitions` has
-/// truncated. The next broker start removes it, after a tiered partition has restored the records
-/// that the bucket has.
+/// The name of an empty marker file in the directory of a truncated log. The next broker start
+/// removes it, after a tiered partition has restored the records that the bucket has.
 pub const TRUNCATED_FILE: &str = "truncated";
 
-/// The data of a partition that the operator chose to discard.
+/// What a repair changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Discard {
-    /// Everything from the first corruption on.
-    FromCorruption,
-    /// The records of the batches that cannot be decoded. The batches stay, empty.
-    Unreadable,
+pub enum Mode {
+    /// It changes no file.
+    Check,
+    /// It replaces corrupt batches with a gap, and keeps all others at their offsets.
+    Execute,
+    /// It discards everything from the first corruption on.
+    Truncate,
+    /// It removes the records of the batches that cannot be decoded. The batches stay, empty.
+    EmptyUnreadable,
 }
 
-/// Truncates the selected partitions before their corruption, or empties their undecodable batches,
-/// and clears the lost data from the journals. Discarded data is first copied to `quarantine`.
-/// Other partitions keep all their data. Returns the quarantine directories.
-///
-/// # Errors
-/// An I/O error.
-pub async fn repair_partitions(
-    data_dir: &Path,
-    discards: &BTreeMap<TopicPartition, Discard>,
-    found: &Replay,
-) -> Result<Vec<PathBuf>, StorageError> {
-    // The cluster must no longer assume that this broker has all acknowledged data.
-    notes::remove(data_dir, STOPPED_IN_EPOCH).await?;
-    let cache = TailCache::new(0);
-    let start = found.start_of(0);
-    let journal = Journal::new(data_dir, 0, JOURNAL_FILE_BYTES, true, start);
-    let home = LogDir::new(data_dir, true, &cache, Some(Rc::clone(&journal)), Arc::default());
-    let (mut kept, mut logs) = (Vec::new(), Vec::new());
-    let root = data_dir.join("partitions");
-    let names = fs::list(&root).map_err(|error| StorageError::of(&root, "list", &error))?;
-    for partition in names.iter().filter_map(|name| TopicPartition::parse(name)) {
-        let notes = &found.notes_of(partition);
-        let bare = PartitionNotes { log_start: notes.log_start, ..PartitionNotes::default() };
-        let discard = discards.get(&partition);
-        if discard.is_some() {
-            let dir = home.partition_path(partition);
-            let mut bases = files_of(&dir)?.bases;
-            apply(&home, &dir, notes, &mut bases).await?;
+/// One run of `weir repair`.
+pub struct Repair<'a> {
+    /// What it changes.
+    pub mode: Mode,
+    /// The names of the partitions to change. An empty list means all.
+    pub only: &'a [String],
+    /// Takes the lines of the report.
+    pub print: &'a dyn Fn(&str),
+    /// Whether a log directory's tail cache belongs to another user, and so was not read.
+    pub is_hidden: &'a dyn Fn(&Path, &LeftTails) -> bool,
+}
+
+macro_rules! say {
+    ($repair:expr, $($arg:tt)*) => { ($repair.print)(&format!($($arg)*)) };
+}
+
+fn offsets_text(offsets: &Range<Offset>) -> String {
+    format!("offsets {} to {}", offsets.start, offsets.end.0 - 1)
+}
+
+fn name_of(catalog: &Catalog, id: TopicPartition) -> String {
+    let topic = catalog.topics.iter().find(|topic| topic.id == id.topic_id);
+    topic.map_or_else(|| id.to_string(), |topic| format!("{}-{}", topic.name, id.partition))
+}
+
+/// A locked log directory.
+struct Held<'a> {
+    path: &'a Path,
+    superblock: Superblock,
+    /// The partitions that are in it, or were until their directory was lost.
+    partitions: BTreeSet<TopicPartition>,
+    _lock: runtime::file::File,
+}
+
+impl Repair<'_> {
+    /// Returns whether corruption remains.
+    ///
+    /// # Errors
+    /// An I/O error, or a directory is in use. The repair can be run again.
+    pub async fn run(&self, dirs: &[PathBuf]) -> Result<bool, StorageError> {
+        let paths = Vec::from_iter(BTreeSet::from_iter(dirs.iter().map(PathBuf::as_path)));
+        let catalog = Catalog::load(&paths).await?;
+        let (mut held, mut absent) = (Vec::new(), BTreeSet::from_iter(catalog.ids()));
+        for path in paths {
+            let ((lock, superblock), root) = (DataDir::hold(path).await?, path.join("partitions"));
+            let names = fs::list(&root).map_err(|error| StorageError::of(&root, "list", &error))?;
+            // A name with an extension belongs to a move that recovery completes.
+            let found =
+                names.iter().filter_map(|name| TopicPartition::parse(name.split('.').next()?));
+            found.for_each(|id| _ = absent.remove(&id));
+            let partitions = names.iter().filter_map(|name| TopicPartition::parse(name)).collect();
+            held.push(Held { path, superblock, partitions, _lock: lock });
         }
-        let notes = match discard {
-            None => notes,
-            Some(Discard::FromCorruption) => {
-                // The journaled bytes may have repaired the end, so search for the corruption
-                // again, up to the durable offset.
-                let dir = home.partition_path(partition);
-                notes::put(&[&dir], TRUNCATED_FILE, "").await?;
-                let known = PartitionNotes { missed_below: Some(notes.durable()), ..bare.clone() };
-                let mut ignored = Examined::default();
-                let again =
-                    examine_partition(partition, &dir, (&known, synced(notes)), &mut ignored)
-                        .await?;
-                if let Some((base, position)) = again.and_then(|finding| finding.truncate_at) {
-                    kept.push(quarantine(data_dir, &dir, partition, base, position).await?);
+        let is_held = |id| held.iter().any(|dir| dir.superblock.directory_id == id);
+        if !absent.is_empty() && !catalog.directories.iter().copied().all(is_held) {
+            let count = std::mem::take(&mut absent).len();
+            say!(self, "{count} partitions are in other log directories, and were not checked");
+        }
+        let (mut remains, mut reported, last) = (false, Vec::new(), held.len().saturating_sub(1));
+        for (number, dir) in held.iter_mut().enumerate() {
+            let mut replay = replay_known(dir.path, &dir.superblock.journals).await?;
+            replay.set_clean(dir.superblock.clean);
+            let was_here =
+                |id: &TopicPartition| number == last || replay.notes_of(*id).durable().0 > 0;
+            dir.partitions.extend(absent.iter().copied().filter(was_here));
+            absent.retain(|id| !dir.partitions.contains(id));
+            remains |= self.repair_directory(dir, replay, &catalog, &mut reported).await?;
+        }
+        for name in self.only.iter().filter(|name| !reported.contains(*name)) {
+            say!(self, "{name}: no corruption found");
+        }
+        if remains && self.mode == Mode::Check {
+            say!(
+                self,
+                "nothing was changed; restore the files from a backup, or run with --execute"
+            );
+        }
+        Ok(remains)
+    }
+
+    async fn repair_directory(
+        &self,
+        dir: &Held<'_>,
+        mut replay: Replay,
+        catalog: &Catalog,
+        reported: &mut Vec<String>,
+    ) -> Result<bool, StorageError> {
+        let left = LeftTails::examine(&[(dir.path.to_owned(), dir.superblock.directory_id)]).await;
+        let (mut plans, mut segments, mut bytes) = (Vec::new(), 0, 0);
+        for id in &dir.partitions {
+            let notes = PartitionNotes { kept: left.of(*id), ..replay.notes_of(*id) };
+            let plan = Plan::of(&dir.path.join("partitions").join(id.to_string()), &notes).await?;
+            segments += plan.segments.iter().filter(|segment| segment.end > 0).count();
+            bytes += plan.intact_bytes;
+            plans.push((*id, plan));
+        }
+        let stopped = if dir.superblock.clean { "stopped cleanly" } else { "not stopped cleanly" };
+        let (path, partitions) = (dir.path.display(), plans.len());
+        say!(
+            self,
+            "{path}: {partitions} partitions, {segments} segments, {bytes} bytes of batches read; {stopped}"
+        );
+        let is_hidden = self.report_unsynced(dir.path, &replay, &left);
+        let mut remains = self.repair_small_files(dir, &plans).await?;
+        let is_replica = notes::noted(&[dir.path], MEMBER_OF).await?.is_some();
+        let mut chosen = Chosen::new();
+        plans.retain(|(_, plan)| plan.has_findings());
+        for (id, mut plan) in plans {
+            let name = name_of(catalog, id);
+            let is_corrupt = self.report(&name, &plan);
+            match self.choose(&name, &plan, is_replica, is_hidden) {
+                Ok(true) => {
+                    if self.mode != Mode::EmptyUnreadable {
+                        plan.keep_undecodable();
+                    }
+                    let removed =
+                        if self.mode == Mode::Truncate { plan.truncate() } else { Vec::new() };
+                    chosen.insert(id, (plan, removed));
                 }
-                &bare
+                Ok(false) => remains |= is_corrupt,
+                Err(why) => {
+                    say!(self, "  {why}");
+                    remains = true;
+                }
             }
-            Some(Discard::Unreadable) => {
-                // The segments are about to be rewritten, so the journal must no longer record
-                // positions in them, only the durable offset.
-                let known = PartitionNotes { missed_below: Some(notes.durable()), ..bare };
-                journal.carry(partition, known.carried(partition));
-                continue;
+            reported.push(name);
+        }
+        if chosen.is_empty() {
+            return Ok(remains);
+        }
+        let mut others = dir.partitions.clone();
+        others.extend(catalog.ids().filter(|id| replay.partitions.contains_key(id)));
+        let others = others.into_iter().filter(|id| !chosen.contains_key(id));
+        rewrite::replace_journals(dir.path, &mut replay, &chosen, others).await?;
+        for (id, one) in &chosen {
+            if self.mode == Mode::Truncate {
+                notes::put(&[&one.0.dir], TRUNCATED_FILE, "").await?;
             }
-        };
-        match Log::open(&home, partition, LogSettings::default(), notes).await {
-            Ok((log, _)) => logs.push(log),
-            Err(StorageError::Corrupt { .. }) => journal.carry(partition, notes.carried(partition)),
-            Err(error) => return Err(error),
+            let kept = rewrite::rewrite_partition(dir.path, *id, one).await?;
+            self.report_change(&name_of(catalog, *id), &one.0, &kept);
         }
+        Ok(remains)
     }
-    home.sync_names().await?;
-    home.sync_recovered().await?;
-    journal.begin().await?;
-    for log in &logs {
-        log.close().await?;
-    }
-    journal.close().await?;
-    // The new journal of shard 0 has the state of all other journals, so stop requiring those.
-    DataDir::record_repair(data_dir, journal.known().into_iter().collect()).await?;
-    remove_journals_but_the_first(data_dir, found).await?;
-    for (partition, _) in discards.iter().filter(|(_, what)| **what == Discard::Unreadable) {
-        let dir = home.partition_path(*partition);
-        kept.extend(empty_unreadable(data_dir, &dir, *partition).await?);
-    }
-    Ok(kept)
-}
 
-/// Removes the journals of all shards but 0, whose journal now has their state.
-async fn remove_journals_but_the_first(
-    data_dir: &Path,
-    found: &Replay,
-) -> Result<(), StorageError> {
-    for shard in found.shards.keys().filter(|shard| **shard != 0) {
-        for file in 0..JOURNAL_FILES {
-            let _ = fs::remove_file(&journal_path(data_dir, *shard, file));
-        }
-    }
-    let dir = data_dir.join("journal");
-    fs::sync_dir(&dir).await.map_err(|error| StorageError::of(&dir, "sync", &error))
-}
-
-/// Copies the shared-memory slabs of a partition that is to be truncated to `quarantine`, and
-/// returns the directory. Recovery drops batches that do not continue the truncated log.
-///
-/// # Errors
-/// An I/O error.
-pub async fn quarantine_kept(
-    data_dir: &Path,
-    partition: TopicPartition,
-    slabs: &[KeptSlab],
-) -> Result<PathBuf, StorageError> {
-    assert!(!slabs.is_empty(), "there is at least one slab");
-    let to = quarantine_dir(data_dir, partition)?;
-    for KeptSlab { segment, position, bytes } in slabs {
-        let path = to.join(format!("{:020}-{position}-{}.memory", segment.0, bytes.len()));
-        fs::replace(&path, bytes)
-            .await
-            .map_err(|error| StorageError::of(&path, "write", &error))?;
-    }
-    Ok(to)
-}
-
-/// Creates a directory under `quarantine` for a partition's discarded data.
-fn quarantine_dir(data_dir: &Path, partition: TopicPartition) -> Result<PathBuf, StorageError> {
-    let to = data_dir.join("quarantine").join(format!("{partition}-{}", clock::unix_ms()));
-    fs::create_dir_all(&to).map_err(|error| StorageError::of(&to, "mkdir", &error))?;
-    Ok(to)
-}
-
-/// Removes segments that compaction has superseded, so that they cannot become valid again. Also
-/// removes the producer snapshot and the compaction checkpoint, which the repair may outdate.
-/// Returns the segment files.
-fn remove_stale_files(dir: &Path) -> Result<SegmentFiles, StorageError> {
-    let files = files_of(dir)?;
-    let known = ["producers", "cleaned"].map(str::to_owned);
-    for name in files.obsolete.iter().chain(&known) {
-        let _ = fs::remove_file(&dir.join(name));
-    }
-    Ok(files)
-}
-
-/// The positions of an undecodable batch, and the empty batch that replaces it.
-struct Emptied {
-    from: u32,
-    to: u32,
-    with: Vec<u8>,
-}
-
-/// Replaces each undecodable batch with an empty one, which preserves offsets and producer
-/// sequences.
-async fn empty_unreadable(
-    data_dir: &Path,
-    dir: &Path,
-    partition: TopicPartition,
-) -> Result<Option<PathBuf>, StorageError> {
-    let (files, mut to) = (remove_stale_files(dir)?, None);
-    let mut scratch = Vec::new();
-    for &base in &files.bases {
-        let segment = LogSegment::of(&files, base);
-        let path = segment.log_path(dir);
-        let source = open_file(&path, false, false)?;
-        let plan = Walk {
-            from: 0,
-            offset: base,
-            to: u64::MAX,
-            check_crc: true,
-            epoch: LeaderEpoch(i32::MIN),
-            gaps: segment.compacted.is_some(),
-        };
-        let (mut emptied, mut filter) = (Vec::new(), BatchFilter::default());
-        let walked = walk(&path, &source, plan, |batch, from| {
-            if !batch.is_readable(&mut scratch) {
-                let to = from + batch.bytes().len() as u32;
-                let with = filter.emptied(batch).bytes().to_vec();
-                emptied.push(Emptied { from, to, with });
+    /// Whether to change a partition. The error says why a requested change is not made.
+    fn choose(
+        &self,
+        name: &str,
+        plan: &Plan,
+        is_replica: bool,
+        is_hidden: bool,
+    ) -> Result<bool, &str> {
+        let is_undecodable = plan.edits().any(|(_, edit)| edit.defect == Defect::Undecodable);
+        match self.mode {
+            _ if !self.only.is_empty() && !self.only.iter().any(|one| one == name) => Ok(false),
+            Mode::Check => Ok(false),
+            Mode::Execute | Mode::Truncate if !plan.is_corrupt() => Ok(false),
+            Mode::EmptyUnreadable if !is_undecodable => Ok(false),
+            Mode::Truncate => Ok(true),
+            Mode::Execute if is_replica && self.only.is_empty() => Err(
+                "skipped: the running broker repairs this from another replica, but would not fill \
+                 a gap; if no other replica has the records, name the partition with --partition",
+            ),
+            Mode::EmptyUnreadable if plan.is_corrupt() => {
+                Err("skipped: the partition is also corrupt; run --execute first")
             }
-        });
-        let end = walked.await?.end;
-        if emptied.is_empty() {
-            continue;
-        }
-        let to = match &to {
-            Some(to) => to,
-            None => to.insert(quarantine_dir(data_dir, partition)?),
-        };
-        copy(&path, &segment.log_path(to)).await?;
-        fs::sync_dir(to).await.map_err(|error| StorageError::of(to, "sync", &error))?;
-        // Write a temporary file, so that the rename replaces the segment atomically.
-        let unfinished = path.with_extension(format!("log.{UNFINISHED}"));
-        let _ = fs::remove_file(&unfinished);
-        let target = open_file(&unfinished, false, true)?;
-        let (mut from, mut written) = (0, 0);
-        for piece in &emptied {
-            let whole = u64::from(from)..u64::from(piece.from);
-            written = copy_range((&source, &path), whole, (&target, &unfinished), written).await?;
-            let mut writer = ChunkWriter::with_capacity(piece.with.len());
-            writer.append(&piece.with);
-            let mut pieces = vec![writer.disk_range(0..piece.with.len())];
-            let put = target.write_at(&mut pieces, written, false).await;
-            put.map_err(|error| StorageError::of(&unfinished, "write", &error))?;
-            written += piece.with.len() as u64;
-            from = piece.to;
-        }
-        let whole = u64::from(from)..u64::from(end);
-        copy_range((&source, &path), whole, (&target, &unfinished), written).await?;
-        let synced = target.sync(false).await;
-        synced.map_err(|error| StorageError::of(&unfinished, "fsync", &error))?;
-        let _ = fs::remove_file(&segment.index_path(dir));
-        let renamed = fs::rename(&unfinished, &path);
-        renamed.map_err(|error| StorageError::of(&unfinished, "rename", &error))?;
-    }
-    fs::sync_dir(dir).await.map_err(|error| StorageError::of(dir, "sync", &error))?;
-    Ok(to)
-}
-
-/// Copies the affected segments to `quarantine`, and then truncates the log at `position` of
-/// segment `base`.
-async fn quarantine(
-    data_dir: &Path,
-    dir: &Path,
-    partition: TopicPartition,
-    base: Offset,
-    position: u32,
-) -> Result<PathBuf, StorageError> {
-    let to = quarantine_dir(data_dir, partition)?;
-    let files = remove_stale_files(dir)?;
-    let bases = files.bases.clone();
-    for base in bases.iter().filter(|other| **other >= base) {
-        let segment = LogSegment::of(&files, *base);
-        copy(&segment.log_path(dir), &segment.log_path(&to)).await?;
-    }
-    fs::sync_dir(&to).await.map_err(|error| StorageError::of(&to, "sync", &error))?;
-    for later in bases.iter().filter(|other| **other >= base) {
-        let segment = LogSegment::of(&files, *later);
-        let _ = fs::remove_file(&segment.index_path(dir));
-        let mut path = segment.log_path(dir);
-        let is_first = *later == bases[0];
-        let goes = *later > base || position == 0 && !is_first;
-        if goes || segment.compacted.is_some() {
-            fs::remove_file(&path).map_err(|error| StorageError::of(&path, "unlink", &error))?;
-            if goes {
-                continue;
+            // Edits move the end of the segment away from the cached records.
+            _ if is_hidden || self.mode == Mode::EmptyUnreadable && !plan.notes.kept.is_empty() => {
+                Err(
+                    "the tail cache may hold records of the partition, so nothing was removed; start and \
+                 stop the broker, then repair as the broker's user",
+                )
             }
-            // Keep an empty first segment, so that the log start offset does not change.
-            path = LogSegment::new(*later).log_path(dir);
+            Mode::Execute | Mode::EmptyUnreadable => Ok(true),
         }
-        let file = open_file(&path, false, segment.compacted.is_some())?;
-        let cut = file.set_len(u64::from(position));
-        cut.map_err(|error| StorageError::of(&path, "truncate", &error))?;
-        let synced = file.sync(false).await;
-        synced.map_err(|error| StorageError::of(&path, "fsync", &error))?;
     }
-    fs::sync_dir(dir).await.map_err(|error| StorageError::of(dir, "sync", &error))?;
-    Ok(to)
-}
 
-async fn copy(from: &Path, to: &Path) -> Result<(), StorageError> {
-    let source = File::open(from, OpenOptions::default());
-    let source = source.map_err(|error| StorageError::of(from, "open", &error))?;
-    let target = open_file(to, false, true)?;
-    copy_range((&source, from), 0..u64::MAX, (&target, to), 0).await?;
-    target.sync(false).await.map_err(|error| StorageError::of(to, "fsync", &error))
-}
-
-/// Copies a range, up to the end of the source file, to position `at` of the target. Returns the
-/// position after it.
-async fn copy_range(
-    (source, from): (&File, &Path),
-    range: Range<u64>,
-    (target, to): (&File, &Path),
-    mut at: u64,
-) -> Result<u64, StorageError> {
-    const PIECE: u64 = 4 * 1024 * 1024;
-    let mut position = range.start;
-    while position < range.end {
-        let piece = PIECE.min(range.end - position) as usize;
-        let (read, mut writer) =
-            source.read_at(ChunkWriter::with_capacity(piece), position, piece).await;
-        let read = read.map_err(|error| StorageError::of(from, "read", &error))?;
-        if read == 0 {
-            break;
+    /// Reports the corrupt files that have a second copy or that the broker rebuilds, and repairs
+    /// them. Returns whether any remains.
+    async fn repair_small_files(
+        &self,
+        dir: &Held<'_>,
+        plans: &[(TopicPartition, Plan)],
+    ) -> Result<bool, StorageError> {
+        let mut corrupt =
+            Vec::from_iter(plans.iter().flat_map(|(_, plan)| plan.corrupt_files.clone()));
+        for path in SUPERBLOCKS.iter().chain(&CATALOGS).map(|name| dir.path.join(name)) {
+            let exists =
+                !fs::read(&path).await.is_err_and(|it| it.kind() == std::io::ErrorKind::NotFound);
+            if exists && is_corrupt(&path, |bytes| generation_of(&bytes).is_some()).await {
+                corrupt.push(path);
+            }
         }
-        let mut pieces = vec![writer.disk_range(0..read)];
-        let written = target.write_at(&mut pieces, at, false).await;
-        written.map_err(|error| StorageError::of(to, "write", &error))?;
-        position += read as u64;
-        at += read as u64;
+        let removes = matches!(self.mode, Mode::Execute | Mode::Truncate);
+        let mut remains = false;
+        for path in corrupt {
+            say!(
+                self,
+                "{}: the file is corrupt; the broker rebuilds it, and no record is lost",
+                path.display()
+            );
+            // The broker needs what is left of these: a catalog before its torn change, and the
+            // evidence that a bucket has earlier records.
+            if CATALOGS.iter().chain(&[REMOTE_FILE]).any(|name| path.ends_with(name)) {
+                remains |= !removes;
+            } else if removes {
+                rewrite::remove(&path).await?;
+            } else {
+                remains = true;
+            }
+        }
+        Ok(remains)
     }
-    Ok(at)
+
+    /// Reports what a crash has left in the journals and the tail cache. Returns `is_hidden`.
+    fn report_unsynced(&self, dir: &Path, replay: &Replay, left: &LeftTails) -> bool {
+        for (path, positions) in &replay.doubtful {
+            self.report_doubtful(&path.display().to_string(), positions.len());
+        }
+        if left.bytes() > 0 {
+            say!(
+                self,
+                "  {} bytes are in the shared-memory tail cache; the next startup recovers the \
+                 records that continue a partition's log",
+                left.bytes()
+            );
+        }
+        if left.corrupt_slabs > 0 {
+            say!(
+                self,
+                "  {} slabs of the tail cache are corrupt, and their records are lost",
+                left.corrupt_slabs
+            );
+        }
+        let is_hidden = (self.is_hidden)(dir, left);
+        if is_hidden {
+            say!(
+                self,
+                "  the tail cache belongs to the broker's user and was not checked; repair as that \
+                 user to include it"
+            );
+        }
+        is_hidden
+    }
+
+    fn report_doubtful(&self, name: &str, bytes: usize) {
+        say!(
+            self,
+            "{name}: the last {bytes} bytes are a torn write, or a corrupt one whose records may have \
+             been acknowledged; the next startup moves them to the quarantine"
+        );
+    }
+
+    /// Reports the findings in one partition, and returns whether it is corrupt.
+    fn report(&self, name: &str, plan: &Plan) -> bool {
+        if plan.is_missing {
+            say!(self, "{name}: {}: the partition's directory is missing", plan.dir.display());
+        }
+        let mut corruptions = plan.corruptions().peekable();
+        while let Some((segment, edit)) = corruptions.next() {
+            let (path, at) = (segment.segment.log_path(&plan.dir), edit.positions.start);
+            let mut offsets = edit.offsets.clone();
+            while let Some((_, next)) = corruptions.next_if(|(_, next)| {
+                (next.defect, next.offsets.start) == (edit.defect, offsets.end)
+            }) {
+                offsets.end = next.offsets.end;
+            }
+            let (path, text) = (path.display(), offsets_text(&offsets));
+            match (edit.defect, &plan.notes.corruption) {
+                (Defect::UnknownEnd, Some(error)) => say!(
+                    self,
+                    "{name}: {error}; that concerns the offsets from {} on, so --execute skips \
+                     {SKIPPED_OFFSETS} offsets",
+                    offsets.start
+                ),
+                (Defect::Header, _) => say!(
+                    self,
+                    "{name}: {path}: corrupt at byte {at}: the batch header of {text} is invalid; \
+                     --execute restores it"
+                ),
+                _ if edit.positions.is_empty() => {
+                    say!(
+                        self,
+                        "{name}: {path}: the file is missing or ends too early: {text} are lost"
+                    );
+                }
+                _ => say!(self, "{name}: {path}: corrupt at byte {at}: {text} are lost"),
+            }
+        }
+        for offsets in &plan.transactions.guessed {
+            let text = offsets_text(offsets);
+            say!(self, "  the outcome of a transaction within {text} is lost; --execute aborts it");
+        }
+        if let Some((.., intact)) = plan.truncation_point() {
+            let known = plan.notes.durable();
+            say!(self, "  intact below offset {intact}; acknowledged as durable below {known}");
+        }
+        if plan.doubtful_bytes > 0 {
+            self.report_doubtful(name, plan.doubtful_bytes);
+        }
+        let mut undecodable = plan.edits().filter(|(_, edit)| edit.defect == Defect::Undecodable);
+        if let Some((_, first)) = undecodable.next() {
+            say!(
+                self,
+                "{name}: no corruption, but {} batches hold records that cannot be read because their \
+                 producers sent them malformed; the first is at offset {}. Skip them with `weir group \
+                 reset-offsets`, or remove their records with --empty-unreadable",
+                1 + undecodable.count(),
+                first.offsets.start
+            );
+        }
+        plan.is_corrupt()
+    }
+
+    fn report_change(&self, name: &str, plan: &Plan, kept: &Path) {
+        assert_ne!(self.mode, Mode::Check, "a check changes nothing");
+        let (end, kept) = (plan.offsets.end, kept.display());
+        if self.mode == Mode::EmptyUnreadable {
+            let emptied = plan.edits().filter(|(_, edit)| edit.defect == Defect::Undecodable);
+            say!(self, "{name}: {} batches are empty now", emptied.count());
+        } else if plan.edits().any(|(_, edit)| edit.with.is_empty()) {
+            say!(self, "{name}: truncated at offset {end}");
+            say!(
+                self,
+                "  new records reuse the later offsets; reset the groups that have read those"
+            );
+            if !plan.notes.kept.is_empty() {
+                say!(
+                    self,
+                    "  the newest records are in the tail cache; the next startup restores them if \
+                     they continue the log, and discards them otherwise; a copy is in {kept}"
+                );
+            }
+        } else {
+            say!(
+                self,
+                "{name}: repaired; intact records keep their offsets, and the next offset is {end}"
+            );
+        }
+        say!(self, "  the original data is in {kept}");
+    }
 }

@@ -5,7 +5,7 @@ use crate::space::{append, batch, flush_all, partition, simulate, start};
 use model::{LogSettings, Offset, RecordBatch};
 use runtime::fs;
 use runtime::random::Random;
-use runtime::simulated::{Disk, Fault, Verb};
+use runtime::simulated::Disk;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -86,8 +86,7 @@ fn scrubber_rewrites_a_corrupt_index_and_reports_missing_or_unreadable_segment_b
         disk.flip_bit(&first_segment("idx"), 30, 1);
         assert_eq!(scrub(&log).await, (Vec::new(), 1));
         assert_eq!(fs::read(&first_segment("idx")).await.unwrap(), index);
-        let path = "00000.log".to_owned();
-        disk.add_fault(Fault { verb: Verb::Read, path, after: 1, times: 1, errno: 5 });
+        disk.make_unreadable(&first_segment("log"), 256 * 1024);
         assert_eq!(scrub(&log).await.0, [Range { start: 2, end: 3 }]);
         fs::remove_file(&first_segment("log")).unwrap();
         assert_eq!(scrub(&log).await.0, [Range { start: 0, end: 6 }]);

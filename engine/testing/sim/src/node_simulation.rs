@@ -27,7 +27,8 @@ use storage::directory::log_manager::{
     LogManagerConfig, SharedDir, begin_journals, remove_stale_journals,
 };
 use storage::directory::topic_changes::{CatalogStore, NotChanged, TopicChange, TopicStep};
-use storage::{Health, KnownJournals, Log, LogManager, Reserve, StorageError, TailCache};
+use storage::tools::repair::{Mode, Repair};
+use storage::{Health, Log, LogManager, Reserve, StorageError, TailCache};
 
 mod faults;
 mod oracle;
@@ -546,11 +547,10 @@ impl Life {
         self.check_logs(&node, true).await;
         self.change_topics(&node).await;
         self.check_logs(&node, false).await;
-        for dir in self.dirs() {
-            let examined = storage::tools::repair::examine(&dir, &KnownJournals::default()).await;
-            if let Err(error) = examined {
-                assert!(matches!(error, StorageError::Io { .. }), "{error}");
-            }
+        let check =
+            Repair { mode: Mode::Check, only: &[], print: &|_| (), is_hidden: &|_, _| false };
+        if let Err(error) = check.run(&self.dirs()).await {
+            assert!(matches!(error, StorageError::Io { .. }), "{error}");
         }
     }
 

@@ -5,6 +5,7 @@ use crate::shard::node::Node;
 use std::fmt::{Display, Write as _};
 use std::path::Path;
 use storage::directory::log_manager::SharedDir;
+use storage::directory::quarantine::doubtful_bytes;
 
 pub(super) fn put(node: &Node, out: &mut String) {
     put_header(out, "weir_directory_offline");
@@ -20,6 +21,7 @@ pub(super) fn put(node: &Node, out: &mut String) {
     };
     put_each("weir_directory_preallocated_bytes", &|dir| dir.reserve.preallocation().bytes());
     put_each("weir_directory_full", &|dir| dir.reserve.is_full_now().into());
+    put_each("weir_directory_quarantined_bytes", &|dir| doubtful_bytes(&dir.path));
 }
 
 fn put_sample(out: &mut String, name: &str, dir: &Path, value: impl Display) {

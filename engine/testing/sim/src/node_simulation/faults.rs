@@ -77,7 +77,8 @@ impl Machine {
         let whole = self.disk.copy_of(&path);
         let used = if random.one_in(3) { len } else { len.min(16_384) };
         let at = random.below(used);
-        match random.below(5) {
+        let kind = random.below(5);
+        match kind {
             0 | 1 => self.disk.flip_bit(&path, at, random.below(8) as u8),
             2 => {
                 let mut block = [0; 4096];
@@ -90,7 +91,7 @@ impl Machine {
             _ => self.disk.restore(&path, &SavedFile::default()),
         }
         self.outcome.borrow_mut().corrupted += 1;
-        println!("spoilt: {}", path.display());
+        println!("corruption {kind} at byte {at} of {}", path.display());
         let corrupted = self.disk.copy_of(&path);
         for is_corrupt in [true, false] {
             if !is_corrupt {

@@ -1,0 +1,127 @@
+//! Builds the batches that take the place of lost ones: empty batches, and transaction markers.
+//!
+//! Without its marker, a transaction would stay open, or share the outcome of its producer's next
+//! one. The outcome comes from the producer snapshot or from the remains of the marker. If neither
+//! has it, the transaction is aborted, so that no consumer ever gets an aborted record.
+
+use crate::log::scanner::Scanner;
+use model::record_batch::stored_prefix;
+use model::{BatchBuilder, LeaderEpoch, Marker, Offset, Producer, ProducerId, RecordBatch};
+use partition::Producers;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// The size of a transaction marker.
+pub(super) const MARKER_BYTES: usize = 78;
+
+/// What is left of the batches of a corrupt range.
+pub(super) enum Remains {
+    /// The range is one batch of records.
+    Records,
+    /// The range is one batch of the size of a marker.
+    Bytes(Vec<u8>),
+    Unknown,
+}
+
+/// The transactions of a log up to the batch that was last passed.
+#[derive(Default)]
+pub(super) struct Transactions {
+    /// The latest epoch of each transactional producer, and the start of its open transaction.
+    producers: BTreeMap<ProducerId, (i16, Option<Offset>)>,
+    /// The producer snapshot with its end offset, if it has the outcome of each transaction.
+    pub(super) snapshot: Option<(Producers, Offset)>,
+    /// The offsets of the transactions that were aborted because their outcome is lost.
+    pub(super) guessed: Vec<Range<Offset>>,
+}
+
+/// The marker that one flipped bit has turned into these bytes.
+fn marker_before_flip(bytes: &[u8]) -> Option<Marker> {
+    assert_eq!(bytes.len(), MARKER_BYTES, "the bytes have the size of a marker");
+    (0..8 * MARKER_BYTES).find_map(|bit| {
+        let mut bytes = bytes.to_vec();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        let (batch, _) = RecordBatch::split_first(&bytes).ok()?;
+        batch.crc_matches().then(|| Marker::read(batch))?
+    })
+}
+
+impl Transactions {
+    pub(super) fn on_batch(&mut self, batch: RecordBatch<'_>) {
+        let Some(producer) = batch.producer().filter(|_| batch.is_transactional()) else { return };
+        let (epoch, open) = self.producers.entry(producer.id).or_default();
+        *epoch = producer.epoch;
+        *open = open.or(Some(batch.base_offset())).filter(|_| !batch.is_control());
+    }
+
+    /// The markers that the lost offsets may have had.
+    fn markers(&mut self, lost: &Range<Offset>, remains: &Remains) -> BTreeMap<Offset, Marker> {
+        let mut markers = BTreeMap::new();
+        match remains {
+            Remains::Records => return markers,
+            Remains::Bytes(bytes) => {
+                markers.extend(marker_before_flip(bytes).map(|it| (lost.start, it)))
+            }
+            Remains::Unknown => {}
+        }
+        let marker = |id: ProducerId, commit| {
+            let epoch = self.producers.get(&id).map_or(0, |(epoch, _)| *epoch);
+            Marker { producer: Producer { id, epoch }, commit, coordinator_epoch: 0 }
+        };
+        let aborted =
+            self.snapshot.iter().flat_map(|(known, _)| known.aborted(lost.start, lost.end));
+        let aborted = Vec::from_iter(aborted);
+        for one in aborted.iter().filter(|one| lost.contains(&one.last)) {
+            markers.entry(one.last).or_insert(marker(one.producer, false));
+        }
+        for (id, first) in self.producers.iter().filter_map(|(id, (_, open))| Some((*id, (*open)?)))
+        {
+            let known = self.snapshot.as_ref().filter(|(_, end)| first < *end);
+            let is_this = |one: partition::ProducerDescription| {
+                one.producer.id == id && one.open_since.is_some_and(|since| since <= first)
+            };
+            let open_until =
+                known.filter(|(known, _)| known.iter().any(is_this)).map(|(_, end)| *end);
+            let is_settled = aborted.iter().any(|one| one.producer == id && one.first <= first)
+                || open_until.is_some_and(|end| end >= lost.end);
+            // The marker must precede the producer's later transactions, whose places are known.
+            let free = (lost.start.0..lost.end.0).map(Offset).find(|at| !markers.contains_key(at));
+            if let Some(at) = free.filter(|_| !is_settled) {
+                let commit = known.is_some() && open_until.is_none();
+                self.guessed.extend((!commit).then_some(first..lost.start));
+                markers.insert(at, marker(id, commit));
+            }
+        }
+        markers
+    }
+
+    /// The batches for the lost offsets. None spans two leader epochs.
+    pub(super) fn fill(
+        &mut self,
+        lost: &Range<Offset>,
+        remains: &Remains,
+        scanner: &Scanner,
+    ) -> Vec<u8> {
+        assert!(!lost.is_empty(), "offsets are lost");
+        let (markers, mut builder) = (self.markers(lost, remains), BatchBuilder::default());
+        let (mut bytes, mut at) = (Vec::new(), lost.start);
+        while at < lost.end {
+            let epochs = scanner.epochs.starts().iter().map(|(_, start)| start);
+            let end = epochs
+                .chain(markers.keys())
+                .filter(|end| **end > at)
+                .fold(lost.end, |a, b| a.min(*b));
+            let batch = match markers.get(&at) {
+                Some(marker) => marker.put(&mut builder, -1),
+                None => {
+                    let gap = builder.gap(end.since(at).min(i32::MAX.into()) as i32);
+                    RecordBatch::split_first(gap).expect("the builder's batch is whole").0
+                }
+            };
+            let prefix = stored_prefix(batch, at, scanner.epoch_at(at, LeaderEpoch(0)));
+            bytes.extend([&prefix[..], &batch.bytes()[prefix.len()..]].concat());
+            self.on_batch(batch);
+            at = at.plus(i64::from(batch.last_offset_delta()) + 1);
+        }
+        bytes
+    }
+}
