@@ -24,6 +24,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(200);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const LOST: &str = "lost";
+const CHECKSUM: &str = " crc32c=";
+
+/// A corrupt position would keep the broker from starting, so it has a checksum.
+fn with_checksum(fields: &str) -> String {
+    format!("{fields}{CHECKSUM}{:08x}", model::crc32c::checksum(fields.as_bytes()))
+}
 
 /// The position in the metadata log up to which this broker has applied records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,6 +58,10 @@ impl AppliedMetadata {
     }
 
     fn parse(text: &str) -> Option<Self> {
+        // Older releases write no checksum, and ignore it.
+        if text.split_once(CHECKSUM).is_some_and(|(fields, _)| with_checksum(fields) != text) {
+            return None;
+        }
         let mut words = text.split(' ');
         let (offset, epoch) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
         Some(Self {
@@ -67,7 +77,7 @@ impl AppliedMetadata {
         let text = format!("{} {} {} {lost}", self.offset, self.epoch, self.controller_epoch);
         for dir in dirs(shard) {
             // Errors are ignored, because the logs on a failing disk report it.
-            let _ = notes::put(&[dir], METADATA_SEEN, text.trim_end()).await;
+            let _ = notes::put(&[dir], METADATA_SEEN, &with_checksum(text.trim_end())).await;
         }
     }
 

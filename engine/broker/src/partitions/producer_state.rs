@@ -14,7 +14,7 @@ use std::cell::{Cell, Ref, RefCell, RefMut};
 use storage::{Log, StorageError};
 
 /// The name of the snapshot file in the partition's directory.
-const FILE: &str = "producers";
+const FILE: &str = storage::log::side_files::PRODUCERS_FILE;
 /// The number of appended bytes between two snapshots. Recovery replays about this much, plus the
 /// appends during the snapshot's fsync.
 const SNAPSHOT_EVERY_BYTES: u64 = 64 * 1024 * 1024;

@@ -19,7 +19,7 @@ use storage::directory::reserve::with_reserve;
 use storage::tools::repair::TRUNCATED_FILE;
 use storage::{Log, StorageError};
 
-const FILE: &str = "remote";
+const FILE: &str = storage::log::side_files::REMOTE_FILE;
 const MAGIC: &[u8; 8] = b"WEIRTIER";
 
 /// The reason why a partition's uploads have stopped.
@@ -328,6 +328,12 @@ impl Tier {
             ..self.recorded.get()
         });
         Ok(())
+    }
+
+    /// Writes the file `remote` again, after it was found corrupt.
+    pub(crate) async fn rewrite_start(&self, log: &Log) -> Result<(), StorageError> {
+        let _turn = self.lock().await;
+        self.store_start(log, self.start().unwrap_or_default()).await
     }
 
     /// Removes the marker file which says that `weir repair` has truncated the log, because the

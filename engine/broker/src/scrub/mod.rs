@@ -6,5 +6,6 @@
 mod reader;
 mod repair;
 mod scrubber;
+mod small_files;
 
 pub(crate) use scrubber::start;

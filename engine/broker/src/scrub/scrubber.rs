@@ -4,7 +4,7 @@
 use crate::cluster::registration::dirs;
 use crate::observe::partition_log::partition_name;
 use crate::scrub::reader::Reader;
-use crate::scrub::repair;
+use crate::scrub::{repair, small_files};
 use crate::shard::shard::Shard;
 use config::logging::{error, info};
 use model::{Offset, TopicPartition};
@@ -15,6 +15,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::directory::scrub_state::ScrubState;
+use storage::directory::small_files::KnownFiles;
 use storage::{Corruption, Scrub};
 
 /// The interval at which the scrubber stores its position. A restart repeats at most this much of
@@ -32,6 +33,7 @@ struct Scrubber {
     interval_ms: i64,
     reader: Reader,
     state: ScrubState,
+    files: KnownFiles,
     stored_at: Nanos,
     recheck_at: Nanos,
     recheck_delay: Duration,
@@ -47,11 +49,16 @@ pub(crate) async fn start(shard: &Rc<Shard>) {
         first
     });
     shard.node.scrub.publish(&state);
+    let mut files = KnownFiles::default();
+    for dir in dirs(shard) {
+        files.remember(dir).await;
+    }
     let scrubber = Scrubber {
         shard: Rc::clone(shard),
         interval_ms: interval.as_millis() as i64,
         reader: Reader::new(shard),
         state,
+        files,
         stored_at: clock::now(),
         recheck_at: clock::now(),
         recheck_delay: RECHECK_DELAYS[0],
@@ -100,6 +107,7 @@ impl Scrubber {
         if resumed.is_none() {
             self.state.started_ms = clock::unix_ms();
         }
+        small_files::scrub_directories(&self.shard, &mut self.files).await;
         for id in self.replicas() {
             match resumed {
                 Some((at, _)) if id < at => {}
@@ -121,6 +129,9 @@ impl Scrubber {
     }
 
     async fn scrub(&mut self, id: TopicPartition, from: Offset) {
+        let on_owner =
+            move |owner: Rc<Shard>| async move { small_files::scrub_partition(&owner, id).await };
+        self.shard.call_owner(id, on_owner).await;
         let mut pass = Scrub::new(from..Offset(i64::MAX));
         while let Some(offset) = pass.next_offset() {
             self.state.position = Some((id, offset));
@@ -146,7 +157,7 @@ impl Scrubber {
             self.shard.node.scrub.corruptions.fetch_add(1, Relaxed);
             error!(
                 "The scrubber found corrupt batches. They are repaired if another replica or the \
-                 bucket has them; otherwise see `weir repair`. Check this disk.",
+                 bucket has them; otherwise stop the broker and run `weir repair --execute`. Check this disk.",
                 partition = partition_name(&self.shard.image(), id),
                 first_offset = offsets.start,
                 last_offset = offsets.end.plus(-1),
