@@ -34,6 +34,7 @@ pub mod units;
 mod user;
 pub mod view;
 
+pub use cluster::health::check_health;
 pub use connection::Where;
 pub use failures::failed;
 

@@ -3,12 +3,15 @@
 
 use super::check::Check;
 use super::probe;
+use crate::offsets::Partition;
 use crate::units::display_seconds;
 use client::{Cluster, Connection, Node, Settings, within};
 use model::ErrorCode;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use wire::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult};
+use wire::messages::{
+    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, MetadataPartition,
+};
 
 /// A directory with less cannot take a batch of Kafka's default maximum size.
 const FREE_BYTES_MIN: i64 = 1024 * 1024;
@@ -17,7 +20,7 @@ const OVERDUE_INTERVALS: i64 = 2;
 /// A pass over an idle broker also takes a moment, however short the interval is.
 const OVERDUE_MS_MIN: i64 = 60_000;
 
-type Responses = BTreeMap<i32, Result<DescribeLogDirsResponse, String>>;
+pub(super) type Responses = BTreeMap<i32, Result<DescribeLogDirsResponse, String>>;
 
 async fn describe(node: &Node, settings: &Settings) -> Result<DescribeLogDirsResponse, String> {
     let request = DescribeLogDirsRequest { topics: Some(Vec::new()), with_health: true };
@@ -33,14 +36,35 @@ async fn describe(node: &Node, settings: &Settings) -> Result<DescribeLogDirsRes
     }
 }
 
-pub(super) async fn run(cluster: &Cluster) -> [Check; 3] {
+pub(super) async fn describe_all(cluster: &Cluster) -> Responses {
     let responses = RefCell::new(Responses::new());
     let send = async |node: &Node| {
         let response = describe(node, cluster.settings()).await;
         responses.borrow_mut().insert(node.id, response);
     };
     runtime::all(cluster.nodes().iter().map(&send).collect()).await;
-    checks(&responses.take())
+    responses.take()
+}
+
+/// Corrects the metadata of partitions by the replicas that their brokers cannot serve. The metadata
+/// of a standalone broker, or of a sole replica, still shows such a replica as the leader.
+pub(super) fn remove_offline_replicas(
+    responses: &Responses,
+    partitions: &mut BTreeMap<Partition, MetadataPartition>,
+) {
+    for (broker, response) in responses {
+        for topic in response.iter().flat_map(|response| &response.offline) {
+            for index in &topic.partitions {
+                let Some(one) = partitions.get_mut(&(topic.topic.clone(), *index)) else {
+                    continue;
+                };
+                one.isr_nodes.retain(|id| id != broker);
+                if one.leader_id == *broker {
+                    one.leader_id = -1;
+                }
+            }
+        }
+    }
 }
 
 fn fault_of(dir: &DescribeLogDirsResult) -> Option<&'static str> {
@@ -48,7 +72,7 @@ fn fault_of(dir: &DescribeLogDirsResult) -> Option<&'static str> {
     if dir.error_code == 0 { is_full.then_some("full") } else { Some("offline") }
 }
 
-fn checks(responses: &Responses) -> [Check; 3] {
+pub(super) fn checks(responses: &Responses) -> [Check; 3] {
     let (mut dirs, mut faulty, mut corrupt, mut overdue) = (0, Vec::new(), Vec::new(), Vec::new());
     let (mut unknown, mut oldest_ms, mut unscrubbed) = (None, None, 0);
     let seconds = |ms: i64| display_seconds(ms.unsigned_abs() / 1000);
@@ -81,7 +105,7 @@ fn checks(responses: &Responses) -> [Check; 3] {
         .then(|| format!("{unscrubbed} of {} brokers do not scrub", responses.len()));
     let not_scrubbed = unknown.clone().or(unscrubbed);
     let space = "free twice the reserve, or replace the disk; see `weir cluster directories`";
-    let repair = "if this lasts, no intact copy was found; see `weir repair --help`";
+    let repair = "if this lasts, no intact copy was found; stop the broker and run `weir repair`";
     [
         Check::of("log-directories", &faulty, format!("{dirs} online and not full"), space)
             .unless_unknown(unknown),

@@ -21,12 +21,38 @@ use wire::messages::MetadataPartition;
 type Partitions = BTreeMap<Partition, MetadataPartition>;
 
 pub(super) async fn run(cluster: &mut Cluster, format: Format) -> Result<(), String> {
+    let checks = checks(cluster).await?;
+    let mut view = View::new(&["CHECK", "STATUS", "COUNT", "DETAIL"]);
+    for check @ Check { name, affected, detail, .. } in &checks {
+        view.row(vec![json!(name), json!(check.status()), json!(affected), json!(detail)]);
+    }
+    view.show(format);
+    verdict(&checks)
+}
+
+/// Runs the checks of `weir cluster health` without printing them.
+///
+/// # Errors
+/// The cluster is not healthy. The text names the failed checks.
+pub async fn check_health(cluster: &mut Cluster) -> Result<(), String> {
+    verdict(&checks(cluster).await?)
+}
+
+fn verdict(checks: &[Check]) -> Result<(), String> {
+    let failed = checks.iter().filter(|check| check.status() == "failed").map(|check| check.name);
+    let failed = Vec::from_iter(failed);
+    let summary = format!("the cluster is not healthy; failed checks: {}", failed.join(", "));
+    join_failures(Vec::from_iter((!failed.is_empty()).then_some(summary)))
+}
+
+async fn checks(cluster: &mut Cluster) -> Result<Vec<Check>, String> {
     let mut partitions = all_partitions(cluster, Vec::new()).await?;
     let mut fenced = fenced_brokers(cluster, &partitions).await?;
     let (address, settings) = (cluster.any_address().await?, cluster.settings().clone());
-    let brokers = runtime::both(unreachable_brokers(cluster), disk_checks::run(cluster));
+    let brokers = runtime::both(unreachable_brokers(cluster), disk_checks::describe_all(cluster));
     let (controller, (unreachable, disks)) =
         runtime::both(probe::controller(&address, &settings), brokers).await;
+    disk_checks::remove_offline_replicas(&disks, &mut partitions);
     let is_active = matches!(controller, Controller::Active(_));
     let is_stale = matches!(controller, Controller::Missing(_));
     let of_metadata =
@@ -43,20 +69,11 @@ pub(super) async fn run(cluster: &mut Cluster, format: Format) -> Result<(), Str
         Check::of("unreachable-brokers", &unreachable, responding, "check process and network"),
     ];
     checks.extend(partition_checks(cluster, &partitions).await.map(of_metadata));
-    checks.extend(disks);
+    checks.extend(disk_checks::checks(&disks));
     checks.extend(
         balance_checks::run(cluster, partitions, unreachable.is_empty()).await.map(of_metadata),
     );
-    let mut view = View::new(&["CHECK", "STATUS", "COUNT", "DETAIL"]);
-    let mut failed = Vec::new();
-    for check in checks {
-        let (status, Check { name, affected, detail, .. }) = (check.status(), check);
-        failed.extend((status == "failed").then_some(name));
-        view.row(vec![json!(name), json!(status), json!(affected), json!(detail)]);
-    }
-    view.show(format);
-    let summary = format!("the cluster is not healthy; failed checks: {}", failed.join(", "));
-    join_failures(Vec::from_iter((!failed.is_empty()).then_some(summary)))
+    Ok(checks)
 }
 
 fn controller_check(controller: Controller) -> Check {

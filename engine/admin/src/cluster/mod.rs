@@ -8,7 +8,7 @@ mod directories;
 mod disk_checks;
 mod elections;
 mod free_space;
-mod health;
+pub(crate) mod health;
 mod known;
 mod plan_dirs;
 mod plan_file;
@@ -244,6 +244,9 @@ async fn partitions(
     format: Format,
 ) -> Result<(), String> {
     let mut all = all_partitions(cluster, topics).await?;
+    if only.offline || only.under_replicated || only.under_min_isr {
+        disk_checks::remove_offline_replicas(&disk_checks::describe_all(cluster).await, &mut all);
+    }
     if only.under_min_isr {
         let few = under_min_isr(cluster, &all).await?;
         all.retain(|id, _| few.contains(id));

@@ -303,6 +303,15 @@ impl<'a> Partitions<'a> {
         sizes
     }
 
+    /// The replicas that this broker cannot serve: as a whole, or at the offsets of a failed read.
+    pub(crate) async fn faults(self) -> Vec<(TopicPartition, Option<std::ops::Range<Offset>>)> {
+        let mut faults = Vec::new();
+        for to in self.0.node.represented_shards(self.0.id()) {
+            faults.extend(self.0.call(to, |owner| async move { owner.faults().await }).await);
+        }
+        faults
+    }
+
     /// Queues a move of the local replica to the log directory with the index `dir`. See
     /// `log_dir_mover::request_move`.
     pub(crate) async fn move_to_log_dir(

@@ -11,6 +11,7 @@ use metadata::image::{MetadataImage, TopicImage};
 use model::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use partition::Leader;
 use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +37,27 @@ impl Shard {
         self.apply_dynamic_settings(&image);
         *self.image.borrow_mut() = image;
         self.log_open_failures();
+        self.logs.examine_refused().await;
         self.serve_opened(opened).await;
+    }
+
+    /// The replicas that are offline, and those in which a read has met corruption that is still
+    /// there, with its offsets.
+    pub(crate) async fn faults(&self) -> Vec<(TopicPartition, Option<Range<Offset>>)> {
+        let mut faults = Vec::from_iter(self.logs.refusals().iter().map(|one| (one.id, None)));
+        self.visit_hosted(|hosted| {
+            faults.extend(hosted.log.is_offline().then_some((hosted.id, None)))
+        });
+        for id in self.log_dirs().iter().flat_map(|home| home.corrupt_partitions()) {
+            let Some(hosted) = self.replica(id).filter(|one| !one.log.is_offline()) else {
+                continue;
+            };
+            match hosted.log.corrupt_offsets().await {
+                Ok(None) => {}
+                found => faults.push((id, found.ok().flatten())),
+            }
+        }
+        faults
     }
 
     fn log_open_failures(&self) {

@@ -160,6 +160,8 @@ message! {
         scrub_age_ms: i64 = -1, 2.. in 10_000,
         scrub_interval_ms: i64 = -1, 2.. in 10_001,
         corrupt: Vec<CorruptOffsets> = Vec::new(), 2.. in 10_002,
+        // Only with `with_health`: the replicas that the broker cannot serve.
+        offline: Vec<DescribableLogDirTopic> = Vec::new(), 2.. in 10_003,
     }
 }
 

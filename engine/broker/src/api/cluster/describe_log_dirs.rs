@@ -12,8 +12,8 @@ use model::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::WireError;
 use wire::messages::{
-    CorruptOffsets, DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    DescribeLogDirsResult, DescribeLogDirsTopic,
+    CorruptOffsets, DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
+    DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 
 pub(crate) async fn handle(
@@ -68,7 +68,7 @@ pub(crate) async fn handle(
     results.extend(failed_at_startup(held.node()));
     let mut response = DescribeLogDirsResponse { results, ..Default::default() };
     if body.with_health {
-        add_scrub_status(held.node(), &image, &mut response);
+        add_health(held, &image, &mut response).await;
     }
     Ok(response)
 }
@@ -86,12 +86,26 @@ fn failed_at_startup(node: &Node) -> impl Iterator<Item = DescribeLogDirsResult>
     })
 }
 
-fn add_scrub_status(node: &Node, image: &MetadataImage, response: &mut DescribeLogDirsResponse) {
-    let Some((state, interval)) = node.scrub.state().zip(node.config.scrub_interval) else {
-        return;
-    };
-    response.scrub_age_ms = scrub_status::age_ms(&state);
-    response.scrub_interval_ms = interval.as_millis() as i64;
+async fn add_health(
+    held: Partitions<'_>,
+    image: &MetadataImage,
+    response: &mut DescribeLogDirsResponse,
+) {
+    let scrubbed = held.node().scrub.state();
+    if let Some((state, interval)) = scrubbed.as_ref().zip(held.node().config.scrub_interval) {
+        response.scrub_age_ms = scrub_status::age_ms(state);
+        response.scrub_interval_ms = interval.as_millis() as i64;
+    }
+    let mut state = scrubbed.unwrap_or_default();
+    for (id, offsets) in held.faults().await {
+        match (offsets, image.by_id.get(&id.topic_id)) {
+            (Some(offsets), _) => _ = state.add_corrupt(id, offsets),
+            (None, topic) => response.offline.extend(topic.map(|topic| DescribableLogDirTopic {
+                topic: topic.name.to_string(),
+                partitions: vec![id.partition.0],
+            })),
+        }
+    }
     for (id, ranges) in &state.corrupt {
         let Some(topic) = image.by_id.get(&id.topic_id) else { continue };
         response.corrupt.extend(ranges.iter().map(|range| CorruptOffsets {
