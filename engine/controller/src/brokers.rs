@@ -70,6 +70,7 @@ impl Controller {
         received.is_full = request.is_full;
         received.metadata_offset = request.current_metadata_offset;
         self.on_directories_failed(id, &request.offline_log_dirs);
+        self.on_log_reports(request);
         let known = self.state.brokers[&id].clone();
         if let Some(cordoned) = &request.cordoned_log_dirs {
             self.set_cordoned(

@@ -1,6 +1,7 @@
 //! The active controller's state machine, which turns decisions into metadata records.
 
 use crate::events::{Event, Events};
+use crate::longest_log::LogReports;
 use crate::mutation_quota::{MutationBuckets, MutationQuota, Requester};
 use crate::state::State;
 use auth::Identity;
@@ -90,6 +91,7 @@ pub struct Controller {
     pub(crate) state: State,
     pub(crate) defaults: Defaults,
     pub(crate) sessions: BTreeMap<i32, BrokerSession>,
+    pub(crate) log_reports: BTreeMap<i32, LogReports>,
     pub(crate) now_ms: u64,
     /// Half a session after activation, by when every live broker has sent this controller a
     /// heartbeat.
@@ -121,6 +123,7 @@ impl Controller {
         });
         let mut controller = Self {
             sessions: received.collect(),
+            log_reports: BTreeMap::new(),
             heartbeats_expected_by_ms: now_ms + defaults.session_ms / 2,
             balance_at_ms: defaults.balance_every_ms.map(|every| now_ms + every),
             state,

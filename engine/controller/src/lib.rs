@@ -14,6 +14,7 @@ mod election;
 mod events;
 mod features;
 mod isr;
+mod longest_log;
 mod mutation_quota;
 mod partition_change;
 mod placement;

@@ -6,6 +6,7 @@
 //! lead when the ISR is empty (KIP-966).
 
 use crate::controller::Controller;
+use crate::longest_log::Comparison;
 use crate::state::{NO_BROKER, NO_LEADER_CHANGE, RECOVERING};
 use metadata::features::ELIGIBLE_LEADERS;
 use model::{DirectoryId, TopicId};
@@ -43,6 +44,8 @@ pub(crate) struct Change {
     pub(crate) reassignment: Option<Reassignment>,
     /// A broker whose replica may have lost records. It leaves both the ISR and the ELR.
     pub(crate) lost_on: Option<i32>,
+    /// Whether `lost_on` can have lost only its last write, and so joins the last known ELR.
+    pub(crate) is_unsure: bool,
     pub(crate) election: Election,
     /// Whether the leader reports that it has recovered, as it must after an unclean election.
     pub(crate) is_recovered: bool,
@@ -58,7 +61,7 @@ impl Change {
 }
 
 /// The content of an optional tagged list, which is empty if absent.
-fn listed(list: &Option<Vec<i32>>) -> &[i32] {
+pub(crate) fn listed(list: &Option<Vec<i32>>) -> &[i32] {
     list.as_deref().unwrap_or_default()
 }
 
@@ -106,7 +109,7 @@ impl Controller {
         let in_sync_min = self.in_sync_min(topic);
         complete_reassignment(&mut after, in_sync_min);
         if self.state.features.get(ELIGIBLE_LEADERS).copied().unwrap_or(0) > 0 {
-            update_elr(before, &mut after, change.lost_on);
+            update_elr(before, &mut after, change.lost_on, change.is_unsure);
         } else if after.isr.is_empty() {
             // Without ELR the ISR never becomes empty, because its last members have all committed
             // records.
@@ -127,8 +130,8 @@ impl Controller {
     }
 
     /// Elects the leader. The order is: the ISR, starting with the preferred leader if requested
-    /// and then the current leader; the ELR; the last known leader; and any live replica if unclean
-    /// elections are allowed.
+    /// and then the current leader; the longest log after a crash; the ELR; the last known leader;
+    /// and any live replica if unclean elections are allowed.
     fn elect(&self, after: &mut PartitionRecord, election: Election, is_unclean: bool) {
         let lives = |id: &i32| self.may_lead(after, *id);
         let is_in_sync = |id: &i32| after.isr.contains(id) && lives(id);
@@ -157,12 +160,12 @@ impl Controller {
                 .find(|id| is_lost && lives(id))
                 .or_else(|| after.replicas.iter().copied().find(|id| is_unclean && lives(id)))
         };
-        let (leader, is_recovering) = match next {
-            Some(leader) => (Some(leader), false),
-            None if election == Election::Unclean => {
-                (any().or_else(|| self.on_new_disk(after)), true)
-            }
-            None => (any(), true),
+        let (leader, is_recovering) = match (self.compare_logs(after, is_unclean), next) {
+            (Comparison::Wait, _) => (None, false),
+            (Comparison::Elect(leader, may_lack), _) => (Some(leader), may_lack),
+            (_, Some(leader)) => (Some(leader), false),
+            _ if election == Election::Unclean => (any().or_else(|| self.on_new_disk(after)), true),
+            _ => (any(), true),
         };
         let Some(leader) = leader else {
             after.leader = NO_BROKER;
@@ -244,21 +247,27 @@ fn complete_reassignment(after: &mut PartitionRecord, in_sync_min: usize) {
 }
 
 /// Updates the ELR: previous ISR and ELR members that are outside the new ISR and have not lost
-/// data. If the ISR becomes empty, it also records the last leader.
-fn update_elr(before: &PartitionRecord, after: &mut PartitionRecord, lost_on: Option<i32>) {
-    let had = |id: &i32| {
-        (before.isr.contains(id) || listed(&before.eligible_leader_replicas).contains(id))
-            && !after.isr.contains(id)
-            && lost_on != Some(*id)
-    };
-    let eligible: Vec<i32> = after.replicas.iter().copied().filter(had).collect();
+/// data. The last known ELR has the last leader once the ISR is empty, and then the unsure replicas.
+fn update_elr(
+    before: &PartitionRecord,
+    after: &mut PartitionRecord,
+    lost_on: Option<i32>,
+    is_unsure: bool,
+) {
+    let had =
+        |id: &i32| before.isr.contains(id) || listed(&before.eligible_leader_replicas).contains(id);
+    let is_eligible = |id: &i32| had(id) && !after.isr.contains(id) && lost_on != Some(*id);
+    let eligible: Vec<i32> = after.replicas.iter().copied().filter(is_eligible).collect();
     after.eligible_leader_replicas = (!eligible.is_empty()).then_some(eligible);
-    if after.isr.is_empty()
-        && let Some(last) =
-            before.isr.iter().find(|id| **id == before.leader).or(before.isr.first())
-    {
-        after.last_known_elr = Some(vec![*last]);
-    }
+    let known = listed(&before.last_known_elr);
+    let leader = before.isr.iter().find(|id| **id == before.leader).or(before.isr.first());
+    let leader = leader.or(known.first()).copied().filter(|_| after.isr.is_empty());
+    let is_listed = |id: &i32| match lost_on == Some(*id) {
+        true => is_unsure && (had(id) || known.contains(id)),
+        false => known.contains(id) && !after.isr.contains(id),
+    };
+    let unsure = after.replicas.iter().copied().filter(|id| Some(*id) != leader && is_listed(id));
+    after.last_known_elr = Some(leader.into_iter().chain(unsure).collect());
 }
 
 /// The record that changes `before` into `after`, or `None` if they are equal.

@@ -11,8 +11,8 @@ use wire::messages::{
     UnregisterBrokerResponse, UnregisterControllerResponse,
 };
 use wire::metadata_records::{
-    Endpoint, MetadataRecord, RegisterBrokerRecord, RegisterControllerRecord, SupportedFeature,
-    UnregisterBrokerRecord, UnregisterControllerRecord,
+    Endpoint, LOST, MetadataRecord, RegisterBrokerRecord, RegisterControllerRecord,
+    SupportedFeature, UnregisterBrokerRecord, UnregisterControllerRecord,
 };
 
 /// The lowest valid directory id. Lower ids are reserved.
@@ -90,10 +90,17 @@ impl Controller {
             // It can stay eligible only after a clean shutdown, and only if it still has the
             // replica's directory.
             let is_clean = request.previous_broker_epoch == known.broker_epoch;
+            let is_unsure = request.unsure_broker_epoch == known.broker_epoch;
+            // A replica in the directory `LOST` may only have been on a full disk.
+            let has_same_dirs = known.log_dirs == request.log_dirs;
+            self.log_reports.remove(&id);
             self.change_partitions(|me, partition| {
-                let lost_on = (!is_clean || !me.holds(partition, id)).then_some(id);
-                let has = partition.replicas.contains(&id);
-                has.then(|| Change { lost_on, ..Change::without(partition, id) })
+                let place = partition.replicas.iter().position(|replica| *replica == id)?;
+                let is_there = me.holds(partition, id)
+                    || has_same_dirs && partition.directories.get(place) == Some(&LOST);
+                let lost_on = (!is_clean || !is_there).then_some(id);
+                let is_unsure = is_unsure && is_there;
+                Some(Change { lost_on, is_unsure, ..Change::without(partition, id) })
             });
         }
         self.sessions.insert(
@@ -209,6 +216,7 @@ impl Controller {
             has.then(|| Change { lost_on: Some(id), ..Change::without(partition, id) })
         });
         self.sessions.remove(&id);
+        self.log_reports.remove(&id);
         UnregisterBrokerResponse::default()
     }
 }

@@ -11,6 +11,7 @@ use crate::shard::partition_watch::PartitionWatch;
 use crate::shard::shard::Shard;
 use client::ClientError;
 use config::logging::{info, warning};
+use metadata::features::ELIGIBLE_LEADERS;
 use metadata::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
 use model::{BrokerId, DirectoryId, ErrorCode, TopicId, TopicPartition};
 use runtime::clock::{self, Nanos};
@@ -137,8 +138,8 @@ fn avoids_leading(topic: &TopicImage, placed: &PartitionImage, me: BrokerId) -> 
 ///
 /// No directory is reported for a partition without a leader, because an empty replica on a
 /// replaced disk would then become electable. The exception is a replica that was reported as lost:
-/// it is reported again if it has records, or if it is in neither the ISR, the ELR nor the last
-/// known ELR.
+/// it is reported again if it has records, if the controller does not count on it, or if it is in
+/// the ISR or the ELR of a cluster with ELR, from which a replaced disk would have removed it.
 async fn changed_assignments(
     shard: &Shard,
     image: &MetadataImage,
@@ -176,7 +177,10 @@ async fn changed_assignments(
         }
         let counted_on = [&placed.in_sync, &placed.eligible, &placed.last_eligible];
         let is_counted_on = counted_on.iter().any(|ids| ids.contains(&me));
-        let is_back = assigned == Some(LOST) && (hosted.log.log_end().0 > 0 || !is_counted_on);
+        let has_elr = image.features.0.get(ELIGIBLE_LEADERS).is_some_and(|level| *level > 0);
+        let is_whole = has_elr && (placed.in_sync.contains(&me) || placed.eligible.contains(&me));
+        let is_back =
+            assigned == Some(LOST) && (hosted.log.log_end().0 > 0 || !is_counted_on || is_whole);
         let is_assigned = assigned == Some(directory);
         (!is_assigned && (placed.leader != NO_LEADER || is_back)).then_some((hosted.id, directory))
     };

@@ -32,6 +32,8 @@ pub(crate) struct Member {
     /// Set, for the rest of this run, once any topic acknowledges `acks=all` before the leader's
     /// fsync.
     pub(crate) acks_before_fsync: Cell<bool>,
+    /// Whether the broker registered as unsure of its last writes.
+    pub(crate) is_unsure: Cell<bool>,
     /// The first fatal error, which stops the broker.
     pub(crate) failure: RefCell<Option<String>>,
     pub(crate) changed: Notify,

@@ -8,6 +8,7 @@ pub(crate) mod directories;
 pub(crate) mod forward;
 pub(crate) mod forward_configs;
 pub(crate) mod forwarded_errors;
+mod log_reports;
 pub(crate) mod member;
 pub(crate) mod overridden;
 pub(crate) mod peers;

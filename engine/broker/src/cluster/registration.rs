@@ -1,5 +1,6 @@
 //! Broker registration, heartbeats and controlled shutdown (KIP-631).
 
+use crate::cluster::log_reports::LogReports;
 use crate::cluster::member::Member;
 use crate::cluster::{controllers, directories};
 use crate::error::BrokerError;
@@ -16,7 +17,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage::directory::notes::{self, MEMBER_OF, STOPPED_IN_EPOCH};
+use storage::directory::notes::{self, MEMBER_OF, STOPPED_IN_EPOCH, UNSURE_IN_EPOCH};
 use wire::ApiKey;
 use wire::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
@@ -39,11 +40,12 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// controller failover.
 const SHUTDOWN_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Registers this incarnation of the broker, and retries after transient errors.
+/// Registers this incarnation of the broker, and retries after transient errors. Returns whether
+/// the broker is unsure of its last writes, and has lost nothing else.
 ///
 /// # Errors
 /// The registration is rejected permanently, or the log directories cannot be read or written.
-pub(crate) async fn register(shard: &Rc<Shard>) -> Result<(), BrokerError> {
+pub(crate) async fn register(shard: &Rc<Shard>) -> Result<bool, BrokerError> {
     let incarnation = incarnation();
     let previous_epoch = previous_epoch(shard).await?;
     let (mut log_at, mut taken_since) = (Nanos(0), None);
@@ -69,7 +71,7 @@ pub(crate) async fn register(shard: &Rc<Shard>) -> Result<(), BrokerError> {
                     broker = shard.node.id(),
                     broker_epoch = epoch
                 );
-                return Ok(());
+                return Ok(previous_epoch.0 >= 0 && previous_epoch.1);
             }
             Ok(Err(why)) => return Err(why),
             Err(why) => {
@@ -99,23 +101,27 @@ pub(crate) fn dirs(shard: &Shard) -> Vec<&Path> {
 
 /// The previous broker epoch to register with (KIP-966). It is -1 unless all online directories
 /// have the same epoch and recovery found no loss. The controller then assumes an unclean shutdown,
-/// and does not rely on this broker's replicas.
-async fn previous_epoch(shard: &Rc<Shard>) -> Result<i64, BrokerError> {
+/// and does not rely on this broker's replicas. It also does so if the second value is true, which
+/// means that recovery discarded a last write that may have been acknowledged.
+async fn previous_epoch(shard: &Rc<Shard>) -> Result<(i64, bool), BrokerError> {
     for to in 0..shard.mailbox.shards() {
         if shard.call(to, async |shard| has_lost_data(&shard)).await {
-            return Ok(-1);
+            return Ok((-1, false));
         }
     }
-    let mut epochs = Vec::new();
+    let (mut epochs, mut is_unsure) = (Vec::new(), false);
     for dir in dirs(shard) {
-        let noted = notes::noted(&[dir], STOPPED_IN_EPOCH).await;
-        let noted = noted?;
+        // An unreadable file proves nothing, and so counts as an unclean shutdown.
+        let mut noted = notes::noted(&[dir], STOPPED_IN_EPOCH).await.ok().flatten();
+        if noted.is_none() {
+            (noted, is_unsure) = (notes::noted(&[dir], UNSURE_IN_EPOCH).await.ok().flatten(), true);
+        }
         epochs.push(noted.and_then(|epoch| epoch.parse::<i64>().ok()));
     }
     let first = epochs
         .first()
         .ok_or_else(|| BrokerError::Unavailable("all log directories are offline".to_owned()))?;
-    Ok(first.filter(|_| epochs.iter().all(|epoch| epoch == first)).unwrap_or(-1))
+    Ok((first.filter(|_| epochs.iter().all(|epoch| epoch == first)).unwrap_or(-1), is_unsure))
 }
 
 /// Whether recovery found missing or corrupt data on this shard.
@@ -201,7 +207,7 @@ fn check_cluster_id(shard: &Shard, cluster_id: &str) -> Result<(), BrokerError> 
 async fn try_to_register(
     shard: &Rc<Shard>,
     incarnation_id: TopicId,
-    previous_broker_epoch: i64,
+    (previous_epoch, is_unsure): (i64, bool),
     taken_since: &mut Option<Nanos>,
 ) -> Result<Result<i64, BrokerError>, BrokerError> {
     let (node, since) = (&shard.node, taken_since.take().unwrap_or_else(clock::now));
@@ -231,7 +237,8 @@ async fn try_to_register(
         rack: member.rack.clone(),
         is_migrating_zk_broker: false,
         log_dirs: online.map(|dir| dir.id).collect(),
-        previous_broker_epoch,
+        previous_broker_epoch: if is_unsure { -1 } else { previous_epoch },
+        unsure_broker_epoch: if is_unsure { previous_epoch } else { -1 },
     };
     let mut connection = controllers::open(shard).await?;
     let response: BrokerRegistrationResponse = connection.request(&request).await?;
@@ -276,6 +283,7 @@ pub(crate) async fn send_heartbeats(shard: Rc<Shard>, member: Rc<Member>) {
         .as_ref()
         .map_or(FAST_HEARTBEAT_INTERVAL, |member| member.heartbeat_every);
     let (mut connection, mut waits) = (None, FAST_HEARTBEAT_INTERVAL);
+    let mut reports = LogReports::new(shard.log_dirs().iter().any(|home| home.was_unclean()));
     loop {
         let offline = shard.node.dirs.iter().find(|dir| dir.health.is_offline());
         if let Some(dir) = offline.filter(|_| !directories::are_supported(&shard.image())) {
@@ -287,7 +295,7 @@ pub(crate) async fn send_heartbeats(shard: Rc<Shard>, member: Rc<Member>) {
                      partitions to the other brokers"
             ));
         }
-        match heartbeat(&shard, &member, &mut connection).await {
+        match heartbeat(&shard, &member, &mut reports, &mut connection).await {
             Ok(Ok(())) => waits = FAST_HEARTBEAT_INTERVAL,
             Ok(Err(why)) => return member.fail(why),
             Err(why) => {
@@ -314,20 +322,30 @@ pub(crate) async fn send_heartbeats(shard: Rc<Shard>, member: Rc<Member>) {
         let (seen, next) =
             (now(), if is_settled { every } else { FAST_HEARTBEAT_INTERVAL.min(every) });
         let moved = || (now() != seen).then_some(());
-        timer::before(Some(clock::now() + next), member.changed.until(moved)).await;
+        // An election may be waiting for the log of a partition that has lost its leader.
+        let has_news = || (member.is_caught_up.get() && reports.advance(&shard)).then_some(());
+        let due =
+            runtime::race(member.changed.until(moved), shard.membership.changed.until(has_news));
+        timer::before(Some(clock::now() + next), due).await;
     }
 }
 
 /// Sends one heartbeat. The outer error is retriable, and the inner one is fatal.
 async fn heartbeat(
-    shard: &Shard,
+    shard: &Rc<Shard>,
     member: &Member,
+    reports: &mut LogReports,
     connection: &mut Option<Connection>,
 ) -> Result<Result<(), BrokerError>, BrokerError> {
     let connection = match connection {
         Some(connection) => connection,
         None => connection.insert(controllers::open(shard).await?),
     };
+    if member.is_caught_up.get() {
+        reports.advance(shard);
+    }
+    // A stalled shard must not stop the heartbeats.
+    let logs = client::within(FAST_HEARTBEAT_INTERVAL * 4, reports.collect(shard)).await;
     let offline = shard.node.dirs.iter().filter(|dir| dir.health.is_offline());
     let cordoned = shard.node.dirs.iter().filter(|dir| dir.health.is_cordoned());
     let request = BrokerHeartbeatRequest {
@@ -342,6 +360,10 @@ async fn heartbeat(
         is_full: shard.node.dirs.iter().all(|dir| {
             dir.health.is_offline() || dir.health.is_cordoned() || dir.reserve.is_full_now()
         }),
+        reports_logs: true,
+        has_crashed: reports.has_crashed,
+        is_unsure: member.is_unsure.get(),
+        logs: logs.unwrap_or_default(),
     };
     let version = connection.version(ApiKey::BrokerHeartbeat, 2)?;
     let sent_at = clock::now();

@@ -37,8 +37,8 @@ pub(crate) async fn join(shard: &Rc<Shard>) -> Result<Rc<Member>, String> {
         rollback_guard::check(shard).await?;
         Ok(registration::register(shard).await?)
     };
-    runtime::race(registered, failed).await?;
     let member = Rc::new(Member::default());
+    member.is_unsure.set(runtime::race(registered, failed).await?);
     if let Some(handle) = handle.clone() {
         let member = Rc::clone(&member);
         spawn(async move { member.fail(embedded_controller::until_failed(&handle).await) });

@@ -36,6 +36,9 @@ message! {
         is_migrating_zk_broker: bool = false, 1..,
         log_dirs: Vec<DirectoryId> = Vec::new(), 2..,
         previous_broker_epoch: i64 = -1, 3..,
+        // An extension of Weir, which other controllers ignore: the previous broker epoch, if the
+        // broker has lost nothing but possibly the last write of a log.
+        unsure_broker_epoch: i64 = -1, 3.. in 10_000,
     }
 }
 message! {
@@ -67,6 +70,25 @@ message! {
 }
 
 message! {
+    /// The offset of the first record that a leader epoch appended.
+    EpochStart {
+        epoch: i32 = 0, _,
+        offset: i64 = 0, _,
+    }
+}
+message! {
+    /// The log of a replica whose partition has no leader in `leader_epoch`, with the latest epochs
+    /// of its records. The end offset is -1 if it is unknown.
+    ReplicaLog {
+        topic_id: TopicId = TopicId::ZERO, _,
+        partition_index: i32 = 0, _,
+        leader_epoch: i32 = 0, _,
+        end_offset: i64 = -1, _,
+        epochs: Vec<EpochStart> = Vec::new(), _,
+        is_online: bool = false, _,
+    }
+}
+message! {
     /// A broker's heartbeat, with the metadata offset that it has applied and whether it wants to
     /// be fenced or to shut down.
     BrokerHeartbeatRequest of BrokerHeartbeat {
@@ -79,6 +101,12 @@ message! {
         cordoned_log_dirs: Option<Vec<DirectoryId>> = None, 2.. in 1,
         // An extension of Weir, which other controllers ignore: every usable log directory is full.
         is_full: bool = false, 0.. in 10_000,
+        // These extensions let the controller elect the longest log. A broker has crashed until
+        // all its replicas are in the ISR again, and is unsure if it registered so.
+        reports_logs: bool = false, 0.. in 10_001,
+        has_crashed: bool = false, 0.. in 10_002,
+        is_unsure: bool = false, 0.. in 10_003,
+        logs: Vec<ReplicaLog> = Vec::new(), 0.. in 10_004,
     }
 }
 message! {
