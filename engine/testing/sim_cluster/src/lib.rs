@@ -18,6 +18,7 @@ mod shape;
 mod shared;
 
 pub use load::alternating;
+pub use scenarios::damage::properties::run_damage;
 pub use scenarios::replicated::tiered::simulation::run_tiered;
 pub use scenarios::replicated::tiered::transit::run_bucket;
 pub use scenarios::replicated::{run_quorum, run_replicated};

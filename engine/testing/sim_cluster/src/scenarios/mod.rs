@@ -2,6 +2,7 @@
 //!
 //! In: a seed. Out: what was checked, or a panic. Never: real files, sockets or time.
 
+pub(crate) mod damage;
 pub(crate) mod follower;
 pub(crate) mod replicated;
 mod scrubbing;

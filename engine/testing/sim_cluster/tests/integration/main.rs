@@ -2,6 +2,7 @@
 
 mod bucket;
 mod cluster;
+mod damage;
 mod quorum;
 mod replicated;
 mod tiered;
