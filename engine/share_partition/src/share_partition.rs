@@ -25,6 +25,14 @@ pub struct ShareLimits {
     pub has_dead_letters: bool,
 }
 
+impl ShareLimits {
+    /// Whether records with this delivery count are redelivered in smaller sets. As in Kafka, that
+    /// starts at half of the limit. Kafka exempts a limit of 2, and archives whole batches then.
+    fn narrows(&self, deliveries: i16) -> bool {
+        deliveries >= self.deliveries_max - self.deliveries_max / 2
+    }
+}
+
 /// The offset range of a batch that was read from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundBatch {
@@ -46,6 +54,8 @@ pub struct AcquireLimits {
     pub is_strict: bool,
     /// Adjacent batches are reported as one range of up to this number of records.
     pub batch_records: i64,
+    /// Whether the fetch has already acquired records of another partition.
+    pub has_records: bool,
 }
 
 /// A range of records that a member has acquired.
@@ -57,6 +67,21 @@ pub struct AcquiredRecords {
     pub last: Offset,
     /// The delivery count, including this delivery.
     pub deliveries: i16,
+}
+
+impl AcquiredRecords {
+    /// Appends this range, or extends the last one up to `records_max` records.
+    fn add_to(self, acquired: &mut Vec<Self>, records_max: i64) {
+        let joins = |before: &&mut Self| {
+            before.last.plus(1) == self.first
+                && before.deliveries == self.deliveries
+                && self.last.since(before.first) < records_max
+        };
+        match acquired.last_mut().filter(joins) {
+            Some(before) => before.last = self.last,
+            None => acquired.push(self),
+        }
+    }
 }
 
 /// The reason why a record is no longer delivered.
@@ -177,8 +202,8 @@ impl SharePartition {
             partition.extend_to(batch.first, State::Available);
             let was_last = batch.deliveries >= limits.deliveries_max;
             let state = match batch.state {
-                DeliveryState::Available if !was_last => State::Available,
-                DeliveryState::Available => State::discarded(DiscardReason::TriedOften, limits),
+                // A last attempt that the broker interrupted has not failed, so it is repeated.
+                DeliveryState::Available => State::Available,
                 DeliveryState::Acknowledged => State::Acknowledged,
                 // The reason is not persisted. Below the delivery count limit, assume a rejection.
                 DeliveryState::Archiving if !was_last => {
@@ -254,6 +279,25 @@ impl SharePartition {
         tracked + overlap(self.end, batch.last)
     }
 
+    /// The most records that the next delivery may have, so that a record that fails its consumers
+    /// does not use up the attempts of the others.
+    #[must_use]
+    pub fn delivery_records_max(&self, limits: &ShareLimits) -> i64 {
+        let next = self.runs.values().find(|run| run.state == State::Available);
+        let narrowed = next.filter(|run| limits.narrows(run.deliveries));
+        narrowed.map_or(i64::MAX, |run| self.narrowed_records(run.deliveries, limits))
+    }
+
+    /// Half of the available records with this delivery count, or one for the last attempt.
+    fn narrowed_records(&self, deliveries: i16, limits: &ShareLimits) -> i64 {
+        if deliveries >= limits.deliveries_max - 1 {
+            return 1;
+        }
+        let is_alike = |run: &Run| run.state == State::Available && run.deliveries == deliveries;
+        let alike = self.runs.iter().filter(|(_, run)| is_alike(run));
+        (alike.map(|(first, run)| run.last.since(*first) + 1).sum::<i64>() / 2).max(1)
+    }
+
     /// Handles the batches that a read at `from` returned. Available offsets before or between them
     /// were compacted, so they are archived.
     pub fn on_found(&mut self, mut from: Offset, found: &[FoundBatch]) {
@@ -271,7 +315,8 @@ impl SharePartition {
         self.move_start();
     }
 
-    /// Acquires records for a member from the batches that were read at `next_offset`.
+    /// Acquires records for a member from the batches that were read at `next_offset`. A narrowed
+    /// delivery has only records with the same delivery count.
     pub fn acquire(
         &mut self,
         now_ms: u64,
@@ -281,9 +326,9 @@ impl SharePartition {
         wanted: AcquireLimits,
     ) -> Vec<AcquiredRecords> {
         let mut acquired: Vec<AcquiredRecords> = Vec::new();
-        let mut left = wanted.records_max;
+        let (mut left, mut narrowed) = (wanted.records_max, None);
         let lock = State::Acquired { by: Arc::clone(member), until_ms: now_ms + limits.lock_ms };
-        for batch in found {
+        'batches: for batch in found {
             let mut at = batch.first.max(self.start);
             if left <= 0 || at > batch.last {
                 continue;
@@ -310,27 +355,28 @@ impl SharePartition {
                     at = last.plus(1);
                     continue;
                 }
-                if wanted.is_strict {
+                let count = limits.narrows(run.deliveries).then_some(run.deliveries);
+                if count != narrowed {
+                    if wanted.has_records || !acquired.is_empty() {
+                        break 'batches;
+                    }
+                    narrowed = count;
+                    left = left.min(self.narrowed_records(run.deliveries, limits));
+                }
+                if wanted.is_strict || narrowed.is_some() {
                     last = last.min(at.plus(left - 1));
                 }
-                let deliveries = run.deliveries.saturating_add(1);
+                let deliveries = run.deliveries + i16::from(run.deliveries < limits.deliveries_max);
                 self.set(at, last, |run| {
                     (run.state, run.deliveries) = (lock.clone(), deliveries);
                 });
                 left -= last.since(at) + 1;
-                let joins = |before: &&mut AcquiredRecords| {
-                    before.last.plus(1) == at
-                        && before.deliveries == deliveries
-                        && last.since(before.first) < wanted.batch_records
-                };
-                match acquired.last_mut().filter(joins) {
-                    Some(before) => before.last = last,
-                    None => acquired.push(AcquiredRecords { first: at, last, deliveries }),
-                }
+                self.counts.delivered += last.since(at) + 1;
+                let records = AcquiredRecords { first: at, last, deliveries };
+                records.add_to(&mut acquired, wanted.batch_records);
                 at = last.plus(1);
             }
         }
-        self.counts.delivered += wanted.records_max - left;
         self.move_start();
         acquired
     }

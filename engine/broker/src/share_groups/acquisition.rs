@@ -85,6 +85,10 @@ impl FetchAllowance {
             self.wanted.records_max -= one.last.since(one.first) + 1;
             // A fetch that has acquired records does not wait.
             self.token = None;
+            self.wanted.has_records = true;
+        }
+        if given.is_last_attempt {
+            self.wanted.records_max = 0;
         }
         let bytes = given.records.iter().map(|piece| piece.len()).sum();
         self.bytes_max = self.bytes_max.saturating_sub(bytes);
@@ -99,11 +103,20 @@ pub(crate) struct SharePartitionResult {
     pub(crate) acknowledged: Option<ErrorCode>,
     pub(crate) records: Vec<SharedBytes>,
     pub(crate) acquired: Vec<AcquiredRecords>,
+    /// Whether the acquired record is on its last attempt, so that the response may have no other.
+    pub(crate) is_last_attempt: bool,
 }
 
 impl SharePartitionResult {
     pub(crate) fn nothing(id: TopicPartition, error: ErrorCode) -> Self {
-        Self { id, error, acknowledged: None, records: Vec::new(), acquired: Vec::new() }
+        Self {
+            id,
+            error,
+            acknowledged: None,
+            records: Vec::new(),
+            acquired: Vec::new(),
+            is_last_attempt: false,
+        }
     }
 
     /// Whether the fetch or the acknowledgements failed.
@@ -173,6 +186,8 @@ pub(crate) async fn serve(
                 Ok(taken) => (given.records, given.acquired) = taken,
                 Err(error) => given.error = error,
             }
+            given.is_last_attempt =
+                given.acquired.iter().any(|one| one.deliveries >= rules.deliveries_max);
             take.subtract(&given);
         }
         all.push(given);
@@ -304,8 +319,10 @@ impl<'a> Work<'a> {
         mut offsets: Range<Offset>,
         take: &FetchAllowance,
     ) -> Result<Option<Scanned>, ErrorCode> {
-        let end = self.shared.window.borrow().acquirable_end(&limits_of(&self.rules));
-        let (mut scanned, mut records_left) = (Scanned::default(), take.wanted.records_max);
+        let (limits, mut scanned) = (limits_of(&self.rules), Scanned::default());
+        let end = self.shared.window.borrow().acquirable_end(&limits);
+        let records_max = self.shared.window.borrow().delivery_records_max(&limits);
+        let mut records_left = records_max.min(take.wanted.records_max);
         let (mut disk_bytes_left, mut read_bytes) = (DISK_BYTES_MAX, FIRST_READ_BYTES);
         let (below, end, mut pieces) = (offsets.end, end.min(offsets.end), Vec::new());
         loop {

@@ -12,10 +12,10 @@ const LIMITS: ShareLimits =
     ShareLimits { lock_ms: 100, deliveries_max: 3, in_flight_max: 30, has_dead_letters: false };
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
 
-struct Random(u64);
+pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
-    fn below(&mut self, below: i64) -> i64 {
+    pub(crate) fn below(&mut self, below: i64) -> i64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963);
         ((self.0 >> 33) % below as u64) as i64
     }
@@ -119,6 +119,7 @@ fn run(seed: u64) -> usize {
                     records_max: 1 + random.below(12),
                     is_strict: random.below(2) == 0,
                     batch_records: 1 + random.below(9),
+                    has_records: false,
                 };
                 let found: Vec<_> =
                     log.iter().filter(|batch| batch.last >= from).take(4).copied().collect();
@@ -228,8 +229,11 @@ fn run(seed: u64) -> usize {
                 // The broker restarts: locks are lost, and completed records stay complete.
                 let kept = tested.persistent_state();
                 tested = SharePartition::restore(&kept, &limits);
-                model.unlock_where(|_, _| true);
                 for far in model.states.values_mut() {
+                    // Kafka persists no acquisition, so a restart never uses up the last attempt.
+                    if let OffsetState::Locked(deliveries, ..) = *far {
+                        *far = OffsetState::Available(deliveries.min(LIMITS.deliveries_max - 1));
+                    }
                     if let OffsetState::Dead(deliveries, why) = far
                         && *deliveries == LIMITS.deliveries_max
                     {
@@ -286,7 +290,8 @@ fn invalid_acknowledgements_are_rejected_as_a_whole() {
     let mut partition = SharePartition::new(Offset(0));
     let member = MemberId::from("a");
     let batch = FoundBatch { first: Offset(0), last: Offset(9), is_deliverable: true };
-    let wanted = AcquireLimits { records_max: 10, is_strict: false, batch_records: 10 };
+    let wanted =
+        AcquireLimits { records_max: 10, is_strict: false, batch_records: 10, has_records: false };
     partition.acquire(0, &LIMITS, &member, &[batch], wanted);
     let accept = |first, last, types: usize| AcknowledgedRecords {
         first: Offset(first),
@@ -325,7 +330,8 @@ fn compacted_offsets_are_archived_unless_acquired() {
     let mut partition = SharePartition::new(Offset(0));
     let at =
         |offset| FoundBatch { first: Offset(offset), last: Offset(offset), is_deliverable: true };
-    let one = AcquireLimits { records_max: 1, is_strict: true, batch_records: 1 };
+    let one =
+        AcquireLimits { records_max: 1, is_strict: true, batch_records: 1, has_records: false };
     for (offset, member) in ["a", "a", "a", "b", "a"].into_iter().enumerate() {
         partition.acquire(0, &LIMITS, &member.into(), &[at(offset as i64)], one);
     }

@@ -20,6 +20,7 @@ fn take(window: &mut SharePartition, now_ms: u64, command: &Command) -> String {
         records_max: command.number("records", 1),
         is_strict: true,
         batch_records: 20,
+        has_records: false,
     };
     let given = window.acquire(now_ms, &LIMITS, &command.word(0).into(), &found, wanted);
     let each =

@@ -88,7 +88,8 @@ fn locks_expire_unless_renewed_and_delivery_limit_applies() {
     while Instant::now() < renewed_until {
         assert_eq!(first.fetch(vec![acknowledgement(0, 4, RENEW)]).1, 0);
         let others = second.fetch(vec![]).0;
-        assert!(others.is_empty() || others == [acquired(5, 9, 2)], "{others:?}");
+        let is_expired = (5..=9).any(|offset| others == [acquired(offset, offset, 2)]);
+        assert!(others.is_empty() || is_expired, "{others:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
     assert_eq!(first.fetch(vec![acknowledgement(0, 4, ACCEPT)]).1, 0);
@@ -176,7 +177,8 @@ fn archived_records_reach_dead_letter_queue_with_origin_headers() {
         acknowledgement(5, 9, ACCEPT),
         acknowledgement(10, 10, REJECT),
     ];
-    assert_eq!(sharer.fetch(all), (vec![acquired(3, 4, 2)], 0));
+    assert_eq!(sharer.fetch(all), (vec![acquired(3, 3, 2)], 0));
+    assert_eq!(sharer.fetch(vec![]), (vec![acquired(4, 4, 2)], 0));
     assert_eq!(sharer.fetch(vec![acknowledgement(3, 4, RELEASE)]), (vec![], 0));
     // Acknowledgements are durable once the response is sent, including pending dead letter writes.
     broker.kill_and_restart();
@@ -410,4 +412,36 @@ fn share_state_write_with_stale_leader_or_state_epoch_is_fenced() {
     }
     broker.kill_and_restart();
     assert_eq!(read(&mut broker.client()), (ErrorCode::None, 5));
+}
+
+#[test]
+fn last_attempt_is_alone_in_a_response_for_several_partitions() {
+    let broker = start_broker(&["--weir.shards", "2", "--weir.metrics.listen", "127.0.0.1:0"]);
+    let mut client = broker.client();
+    client.create("t", 3);
+    assert_eq!(set_group_config(&mut client, "g", "share.auto.offset.reset", "earliest"), 0);
+    let records = batch(4, 10);
+    let frame = client.produce_frame("t", -1, &[(0, &records), (1, &records), (2, &records)]);
+    client.send(&frame);
+    client.read_produce_response().unwrap();
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "a", "t");
+    let (mut held, mut last_attempts) = ([vec![], vec![], vec![]], 0);
+    for turn in 0..300 {
+        // The partitions release at different rates, so that their delivery counts differ.
+        sharer.partition = [0, 0, 1, 0, 2, 1][turn % 6];
+        let response = sharer.share_fetch(std::mem::take(&mut held[sharer.partition as usize]));
+        sharer.session_epoch += 1;
+        let mut counts = Vec::new();
+        for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
+            let held = &mut held[partition.partition_index as usize];
+            for one in &partition.acquired_records {
+                counts.extend((one.first_offset..=one.last_offset).map(|_| one.delivery_count));
+                held.push(acknowledgement(one.first_offset, one.last_offset, RELEASE));
+            }
+            held.sort_by_key(|one| one.first_offset);
+        }
+        assert!(counts == [5] || !counts.contains(&5), "{counts:?}");
+        last_attempts += usize::from(counts == [5]);
+    }
+    assert_eq!(last_attempts, 12);
 }

@@ -146,6 +146,7 @@ fn wanted_by(request: &ShareFetchRequest) -> AcquireLimits {
         records_max: i64::from(request.max_records),
         is_strict: request.share_acquire_mode == RECORD_LIMIT,
         batch_records: i64::from(request.batch_size.max(1)),
+        has_records: false,
     }
 }
 
