@@ -145,13 +145,14 @@ impl Run {
     }
 
     /// Ends the lock. The records become available again, or are discarded if they have reached the
-    /// delivery count limit.
-    fn unlock(&mut self, limits: &ShareLimits) {
+    /// delivery count limit. Returns whether they were discarded.
+    fn unlock(&mut self, limits: &ShareLimits) -> bool {
         let is_last = self.deliveries >= limits.deliveries_max;
         self.state = match is_last {
             true => State::discarded(DiscardReason::TriedOften, limits),
             false => State::Available,
         };
+        is_last
     }
 }
 
@@ -166,6 +167,10 @@ pub struct ShareCounts {
     pub released: i64,
     /// The offsets that members rejected.
     pub rejected: i64,
+    /// The offsets that were discarded at the delivery count limit.
+    pub archived: i64,
+    /// The offsets that were deleted from the log while they awaited a delivery.
+    pub deleted_unread: i64,
 }
 
 /// The delivery state of one partition for one share group.
@@ -179,6 +184,8 @@ pub struct SharePartition {
     /// The runs between `start` and `end`, keyed by first offset, without gaps.
     runs: BTreeMap<Offset, Run>,
     counts: ShareCounts,
+    /// The last offset that reached the delivery count limit since `take_archived`.
+    last_archived: Option<Offset>,
 }
 
 impl SharePartition {
@@ -234,6 +241,11 @@ impl SharePartition {
     #[must_use]
     pub fn counts(&self) -> ShareCounts {
         self.counts
+    }
+
+    /// The last offset that has reached the delivery count limit since the previous call.
+    pub fn take_archived(&mut self) -> Option<Offset> {
+        self.last_archived.take()
     }
 
     /// The number of offsets that members currently hold locks on.
@@ -426,19 +438,28 @@ impl SharePartition {
                 AcknowledgeType::Reject => self.counts.rejected += offsets,
                 AcknowledgeType::Gap | AcknowledgeType::Renew => {}
             }
-            self.set(first.max(self.start), last, |run| match ack_type {
+            let (mut from, mut archived, mut last_archived) = (first.max(self.start), 0, None);
+            self.set(from, last, |run| match ack_type {
                 AcknowledgeType::Accept => run.state = State::Acknowledged,
                 AcknowledgeType::Reject => {
                     run.state = State::discarded(DiscardReason::Rejected, limits)
                 }
                 AcknowledgeType::Gap => run.state = State::Archived,
-                AcknowledgeType::Release => run.unlock(limits),
+                AcknowledgeType::Release => {
+                    if run.unlock(limits) {
+                        archived += run.last.since(from) + 1;
+                        last_archived = Some(run.last);
+                    }
+                    from = run.last.plus(1);
+                }
                 AcknowledgeType::Renew => {
                     if let State::Acquired { until_ms, .. } = &mut run.state {
                         *until_ms = now_ms + limits.lock_ms;
                     }
                 }
             });
+            self.counts.archived += archived;
+            self.last_archived = last_archived.or(self.last_archived);
         }
         self.move_start();
         Ok(before != (self.start, self.next_offset(limits)))
@@ -460,9 +481,12 @@ impl SharePartition {
         ends: impl Fn(&MemberId, u64) -> bool,
     ) -> bool {
         let mut any = false;
-        for run in self.runs.values_mut() {
+        for (first, run) in &mut self.runs {
             if matches!(&run.state, State::Acquired { by, until_ms } if ends(by, *until_ms)) {
-                run.unlock(limits);
+                if run.unlock(limits) {
+                    self.counts.archived += run.last.since(*first) + 1;
+                    self.last_archived = Some(run.last);
+                }
                 any = true;
             }
         }
@@ -525,10 +549,10 @@ impl SharePartition {
         if log_start <= self.start {
             return false;
         }
-        if log_start >= self.end {
-            *self = Self::new(log_start);
-            return true;
-        }
+        let (first, last) = (self.start, log_start.plus(-1));
+        self.counts.deleted_unread +=
+            self.available_in(&FoundBatch { first, last, is_deliverable: true });
+        self.extend_to(log_start, State::Archived);
         self.split_at(log_start);
         self.runs = self.runs.split_off(&log_start);
         self.start = log_start;

@@ -279,6 +279,35 @@ groups:
           summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind on topic {{ $labels.topic }} of {{ $labels.job }}."
           runbook_url: docs/operations/alerts.md#weirconsumerlag
 
+      # One offset can be a transaction marker. The last term finds a consumer that has reset its
+      # offset between two scrapes. "X unless X == X offset" also matches a series that is new.
+      - alert: WeirUnreadRecordsDeleted
+        expr: |
+          group by (job, group, topic) (
+            weir_group_deleted_unread_records > 1
+            or
+            (
+              weir_share_deleted_unread_total > 1
+              unless weir_share_deleted_unread_total == weir_share_deleted_unread_total offset 10m
+            )
+            or
+            (
+              (weir_group_offset offset 5m >= 0) + 1
+              < on (job, topic, partition) group_left ()
+              max by (job, topic, partition) (weir_partition_start_offset)
+              and on (job, topic, partition) (
+                weir_partition_fetches_below_start_total
+                unless weir_partition_fetches_below_start_total == weir_partition_fetches_below_start_total offset 5m
+              )
+            )
+          )
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Records of topic {{ $labels.topic }} of {{ $labels.job }} were deleted before group {{ $labels.group }} read them."
+          runbook_url: docs/operations/alerts.md#weirunreadrecordsdeleted
+
       - alert: WeirGroupMetricsIncomplete
         expr: |
           max by (job, instance) (weir_group_samples_left_out) > 0

@@ -478,6 +478,11 @@ pub const METRICS: &[Metric] = &[
         "Log start offset of a partition that this broker leads.",
     ),
     gauge("weir_partition_bytes", "topic,partition", "Size of a replica on this broker."),
+    counter(
+        "weir_partition_fetches_below_start_total",
+        "topic,partition",
+        "Fetches of consumers for records that were already deleted. The series is absent at 0.",
+    ),
     gauge("weir_group_members", "group,type,state", "Number of members in the group."),
     gauge(
         "weir_group_epoch",
@@ -500,6 +505,12 @@ pub const METRICS: &[Metric] = &[
         "group,topic,partition",
         "Consumer lag in time: the estimated age of the record at the committed offset, or 0 \
          without lag.",
+    ),
+    gauge(
+        "weir_group_deleted_unread_records",
+        "group,topic,partition",
+        "Records that were deleted before the group read them: log start offset minus committed \
+         offset. The series is absent at 0.",
     ),
     gauge(
         "weir_group_lag_unknown_partitions",
@@ -531,6 +542,16 @@ pub const METRICS: &[Metric] = &[
         "weir_share_rejected_total",
         "group,topic,partition",
         "Records that share group members rejected.",
+    ),
+    counter(
+        "weir_share_archived_total",
+        "group,topic,partition",
+        "Records that were archived because they reached the delivery count limit.",
+    ),
+    counter(
+        "weir_share_deleted_unread_total",
+        "group,topic,partition",
+        "Records that a share group skipped because they were deleted before their delivery.",
     ),
     gauge(
         "weir_group_samples_left_out",

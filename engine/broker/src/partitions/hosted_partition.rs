@@ -144,6 +144,8 @@ pub(crate) struct HostedPartition {
     pub(super) flusher_wakes_at: Cell<Nanos>,
     pub(super) closing: Cell<bool>,
     quiet_until: Cell<Nanos>,
+    /// The number of consumers' fetches below the log start offset.
+    pub(crate) fetches_below_start: Cell<u64>,
     /// The end of the backoff after a failed or stopped compaction.
     compaction_retry_at: Cell<Nanos>,
 }
@@ -185,6 +187,7 @@ impl HostedPartition {
             flusher_wakes_at: Cell::new(Nanos(u64::MAX)),
             closing: Cell::new(false),
             quiet_until: Cell::default(),
+            fetches_below_start: Cell::default(),
             compaction_retry_at: Cell::default(),
         }
     }

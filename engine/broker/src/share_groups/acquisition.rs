@@ -296,9 +296,12 @@ impl<'a> Work<'a> {
         }
         let (now, limits) = (now_ms(), limits_of(&self.rules));
         let mut window = self.shared.window.borrow_mut();
-        window.on_time(now, &limits);
+        let has_expired = window.on_time(now, &limits);
         let result = window.acknowledge(now, &limits, member, acknowledged);
         drop(window);
+        if has_expired && result.is_err() {
+            on_state_change(self.owner, &self.hosted, &self.shared);
+        }
         match result {
             Ok(_) => Ok(on_state_change(self.owner, &self.hosted, &self.shared)),
             Err(AcknowledgeError::Invalid) => Err(ErrorCode::InvalidRequest),

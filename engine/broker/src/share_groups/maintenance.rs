@@ -51,6 +51,15 @@ pub(crate) fn on_state_change(
     shared: &Rc<SharedPartition>,
 ) -> Changed {
     let change = shared.change();
+    let archived = shared.window.borrow_mut().take_archived();
+    if let Some(offset) = archived {
+        hosted.warn_limited(&event!(
+            "Archived a record at the delivery count limit; check why the consumers fail on it.",
+            group = shared.group,
+            offset = offset,
+            archived_total = shared.window.borrow().counts().archived
+        ));
+    }
     persist(owner, hosted, shared);
     write_dead_letters(owner, hosted, shared);
     for token in shared.take_waiters() {

@@ -22,6 +22,7 @@ fn consume(
     };
     let log: Vec<_> = (0..records).step_by(batch_records as usize).map(batch).collect();
     let (mut tested, mut accepted, mut failed) = (SharePartition::new(Offset(0)), 0, Vec::new());
+    let mut archived = Vec::new();
     while tested.start().0 < records {
         let acquired = tested.acquire(0, limits, &"a".into(), &log, wanted);
         let count: i64 = acquired.iter().map(|one| one.last.since(one.first) + 1).sum();
@@ -42,9 +43,11 @@ fn consume(
                 accepted += if fails { 0 } else { count };
             }
         }
+        archived.extend(tested.take_archived().map(|at| (at.0, tested.counts().archived)));
         tested.archive(&tested.dead(records));
     }
     assert_eq!(accepted, records - 1, "{case}");
+    assert_eq!(archived, [(poison, 1)], "{case}");
     failed
 }
 

@@ -13,6 +13,8 @@ ZERO, ONE = f"0x{MINUTES}", f"1x{MINUTES}"
 KEY_FETCH_FAILURES = f'weir_oauth_key_fetch_failures_total{{{A},listener="SASL_SSL"}}'
 UPLOAD_LAG = f"weir_remote_upload_lag_seconds{{{A}}}"
 CORRUPT_OBJECTS = f"weir_remote_corrupt_objects_total{{{A}}}"
+DELETED_UNREAD = f"weir_group_deleted_unread_records{{{PARTITION}}}"
+SHARE_DELETED_UNREAD = f"weir_share_deleted_unread_total{{{PARTITION}}}"
 STARTED_LONG_AGO = {f"process_start_time_seconds{{{A}}}": f"-86400x{MINUTES}"}
 
 
@@ -40,6 +42,16 @@ def lag(seconds, records):
     return {
         f"weir_group_lag_seconds{{{PARTITION}}}": seconds,
         f"weir_group_lag_records{{{PARTITION}}}": f"{records}x{MINUTES}",
+    }
+
+
+def trimmed(offsets, fetches_below_start):
+    """The log start offset rose to 1,000 three minutes ago."""
+    partition = f'{B},topic="t",partition="0"'
+    return {
+        f"weir_group_offset{{{PARTITION}}}": offsets,
+        f"weir_partition_start_offset{{{partition}}}": "0x116 1000x3",
+        f"weir_partition_fetches_below_start_total{{{partition}}}": fetches_below_start,
     }
 
 
@@ -137,6 +149,16 @@ CASES = {
     "a stopped group": (lag(rising(60), 500), "WeirConsumerLag"),
     "a fast group between commits": (lag(f"5x{MINUTES}", 5_000_000), None),
     "a group behind a transaction marker": (lag(rising(60), 1), None),
+    "retention passes a group": ({DELETED_UNREAD: "_x110 990x10"}, "WeirUnreadRecordsDeleted"),
+    "retention deletes a transaction marker": ({DELETED_UNREAD: ONE}, None),
+    "a share group skips": ({SHARE_DELETED_UNREAD: "_x117 990x3"}, "WeirUnreadRecordsDeleted"),
+    "a share group skipped long ago": ({SHARE_DELETED_UNREAD: "0x9 990x110"}, None),
+    "a consumer resets between scrapes": (
+        trimmed("10x116 1000x3", "_x117 1x3"),
+        "WeirUnreadRecordsDeleted",
+    ),
+    "a group moves on before the deletion": (trimmed("10x116 1000x3", ONE), None),
+    "another consumer seeks to offset 0": (trimmed("1000x120", "_x117 1x3"), None),
     "the identity provider is down": ({KEY_FETCH_FAILURES: rising(6)}, "WeirOAuthKeyFetchFailing"),
     "the identity provider restarts": ({KEY_FETCH_FAILURES: "0x112 6 12x6"}, None),
     "the object store is down": (uploads(rising(100)), "WeirRemoteRequestsFailing"),

@@ -2,7 +2,7 @@
 //! is observed through metrics.
 
 use crate::common::sharer::{ShareConsumer, acknowledgement};
-use crate::common::{BrokerExt, Client, WEIR, batch, body, start_broker};
+use crate::common::{BrokerExt, Client, WEIR, batch, body, fetch_all_records, start_broker};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,6 +11,7 @@ use testkit::{HANG_TIMEOUT, eventually};
 use wire::ApiKey;
 use wire::fetch::{FetchLimits, FetchPosition, put_request, read_response};
 use wire::messages::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
     HeartbeatRequest, HeartbeatResponse, Message, OffsetCommitPartition, OffsetCommitRequest,
     OffsetCommitResponse, OffsetCommitTopic,
 };
@@ -195,6 +196,34 @@ fn group_metrics_report_lag_and_share_delivery_counts() {
     let shown = String::from_utf8(describe.output().unwrap().stdout).unwrap();
     let row: Vec<&str> = shown.lines().last().unwrap().split_whitespace().collect();
     assert_eq!(row, ["s", "t", "0", "6", "4", "4", "11", "2"], "{shown}");
+}
+
+#[test]
+fn group_metrics_report_records_that_were_deleted_unread() {
+    let broker = start_broker(&["--weir.metrics.listen", "127.0.0.1:0"]);
+    let mut client = broker.client();
+    client.create("t", 1);
+    let mut sharer = ShareConsumer::join(broker.client(), "s", "m", "t");
+    sharer.fetch(Vec::new());
+    client.produce("t", -1, &batch(10, 10));
+    for (group, committed_offset) in [("slow", 3), ("fast", 8)] {
+        let partitions = vec![OffsetCommitPartition { committed_offset, ..Default::default() }];
+        let topics = vec![OffsetCommitTopic { name: "t".into(), partitions, ..Default::default() }];
+        let commit = OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() };
+        let _: OffsetCommitResponse = client.call(&commit, 8);
+    }
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 8 }];
+    let topics = vec![DeleteRecordsTopic { name: "t".to_owned(), partitions }];
+    let _: DeleteRecordsResponse =
+        client.call(&DeleteRecordsRequest { topics, timeout_ms: 60_000 }, 2);
+    sharer.fetch(Vec::new());
+    assert_eq!(fetch_all_records(&mut client).1, model::ErrorCode::OffsetOutOfRange);
+    let page = broker.get("/metrics/groups").unwrap();
+    let of = |series: &str| value(&page, &format!(r#"weir_{series}topic="t",partition="0"}}"#));
+    assert_eq!(of(r#"group_deleted_unread_records{group="slow","#), 5.0);
+    assert_eq!(page.matches("weir_group_deleted_unread_records{").count(), 1);
+    assert_eq!(of(r#"share_deleted_unread_total{group="s","#), 8.0);
+    assert_eq!(of("partition_fetches_below_start_total{"), 1.0);
 }
 
 /// Fetches from these offsets, advances them, and returns the number of batches received.

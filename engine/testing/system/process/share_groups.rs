@@ -444,4 +444,8 @@ fn last_attempt_is_alone_in_a_response_for_several_partitions() {
         last_attempts += usize::from(counts == [5]);
     }
     assert_eq!(last_attempts, 12);
+    broker.wait_for_log(&["Archived a record", "group=g", "partition=t-1"]);
+    let page = broker.get("/metrics/groups").unwrap();
+    let sample = r#"weir_share_archived_total{group="g",topic="t",partition="1"} 4"#;
+    assert!(page.contains(sample), "{page}");
 }

@@ -489,6 +489,7 @@ fn check_partition(
         None => leader.check_fetch(from, epoch).map_err(partition::FetchError::error_code),
         Some(_) => Ok(()),
     };
+    let checked = checked.inspect_err(|error| count_if_below_start(hosted, from, *error));
     let checked = checked.and(readable_end.map(drop));
     let may_redirect = checked.is_ok() && fetch.replica_id < 0 && !fetch.rack_id.is_empty();
     let result = FetchResult {
@@ -512,6 +513,13 @@ fn check_partition(
         None => readable_end.unwrap_or(from),
     };
     (result, below)
+}
+
+/// Counts a consumer's fetch that has failed because its records were deleted.
+fn count_if_below_start(hosted: &Hosted, from: Offset, error: ErrorCode) {
+    if error == ErrorCode::OffsetOutOfRange && from < hosted.log_start() {
+        hosted.fetches_below_start.update(|count| count + 1);
+    }
 }
 
 /// Whether a follower is throttled, or waits for the next upload to the bucket.

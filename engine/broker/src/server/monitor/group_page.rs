@@ -83,10 +83,13 @@ impl GroupPage {
         };
         let is_remote = |id: &&TopicPartition| replica(id).is_none_or(|here| !here.is_leader);
         let remote: Vec<TopicPartition> = consumed.iter().filter(is_remote).copied().collect();
-        let found = self.link.call(0, |shard| remote_offsets::high_watermarks(shard, remote)).await;
-        let (found, now_ms) = (BTreeMap::from_iter(found), clock::unix_ms());
+        let [starts, found] =
+            self.link.call(0, |shard| remote_offsets::bounds(shard, remote)).await;
+        let now_ms = clock::unix_ms();
         for id in consumed {
             let history = histories.entry(id).or_default();
+            let of_leader = replica(&id).filter(|here| here.is_leader).map(|here| &here.start);
+            history.log_start = *of_leader.or(starts.get(&id)).unwrap_or(&history.log_start);
             let is_current = |end: &i64| history.end().is_none_or(|last| *end > last);
             let end = match replica(&id) {
                 Some(here) if here.is_leader => Some(here.high_watermark),
@@ -150,10 +153,19 @@ impl Samples {
         self.bytes += samples.len() - before;
     }
 
+    /// Adds a sample that is rarely above 0, and otherwise takes no space on the page.
+    fn put_positive(&mut self, name: &'static str, labels: &str, value: i64) {
+        if value > 0 {
+            self.put(name, labels, value);
+        }
+    }
+
     fn put_replicas(&mut self, snapshot: &Snapshot) {
         for replica in &snapshot.replicas {
             let Some(labels) = labels_of(&snapshot.image, "", replica.id) else { continue };
             self.put("weir_partition_bytes", &labels, replica.bytes);
+            let fetches = replica.fetches_below_start as i64;
+            self.put_positive("weir_partition_fetches_below_start_total", &labels, fetches);
             if replica.is_leader {
                 self.put("weir_partition_start_offset", &labels, replica.start);
                 self.put("weir_partition_end_offset", &labels, replica.high_watermark);
@@ -191,6 +203,8 @@ impl Samples {
             self.put("weir_share_accepted_total", &labels, share.counts.accepted);
             self.put("weir_share_released_total", &labels, share.counts.released);
             self.put("weir_share_rejected_total", &labels, share.counts.rejected);
+            self.put("weir_share_archived_total", &labels, share.counts.archived);
+            self.put("weir_share_deleted_unread_total", &labels, share.counts.deleted_unread);
         }
     }
 
@@ -200,6 +214,7 @@ impl Samples {
             return;
         };
         self.put("weir_group_lag_records", labels, (end - offset).max(0));
+        self.put_positive("weir_group_deleted_unread_records", labels, history.log_start - offset);
         let age_ms = history.estimate(offset, now_ms).map_or(0, |record| now_ms - record.at_ms);
         self.put("weir_group_lag_seconds", labels, age_ms.max(0) as f64 / 1000.0);
     }

@@ -25,6 +25,7 @@ pub(super) struct Replica {
     pub(super) start: i64,
     pub(super) high_watermark: i64,
     pub(super) bytes: u64,
+    pub(super) fetches_below_start: u64,
 }
 
 /// A group that this broker coordinates.
@@ -80,6 +81,7 @@ impl Snapshot {
                 start: hosted.log_start().0,
                 high_watermark: hosted.visible_end(false).0,
                 bytes: hosted.log.size_bytes(),
+                fetches_below_start: hosted.fetches_below_start.get(),
             });
             slice.yield_if_over().await;
         }

@@ -24,6 +24,8 @@ struct Point {
 #[derive(Default)]
 pub(super) struct History {
     points: Vec<Point>,
+    /// The last log start offset that was seen.
+    pub(super) log_start: i64,
 }
 
 /// The time at which a record was appended, in ms since the Unix epoch.

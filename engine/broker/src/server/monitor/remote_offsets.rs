@@ -1,4 +1,4 @@
-//! Runs on a shard: looks up the high watermarks of other brokers, and the timestamps of records.
+//! Runs on a shard: looks up the offsets of other brokers, and the timestamps of records.
 
 use crate::cluster::peers;
 use crate::shard::shard::Shard;
@@ -13,19 +13,36 @@ use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 
-/// The lookup of high watermarks and that of timestamps each end after this time, with the results
+/// The lookup of offsets and that of timestamps each end after this time, with the results
 /// that they have so far.
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 /// The timestamp that requests the high watermark.
 const LATEST: i64 = -1;
+/// The timestamp that requests the log start offset.
+const EARLIEST: i64 = -2;
 /// The last version without tiered offsets, which every broker of a cluster supports.
 const LIST_OFFSETS_VERSION: i16 = 7;
 
-/// Sends one ListOffsets request to each leader. `wanted` is sorted.
-pub(super) async fn high_watermarks(
-    shard: Rc<Shard>,
-    wanted: Vec<TopicPartition>,
-) -> Vec<(TopicPartition, i64)> {
+type Offsets = BTreeMap<TopicPartition, i64>;
+
+/// The log start offsets and the high watermarks of the sorted partitions in `wanted`.
+pub(super) async fn bounds(shard: Rc<Shard>, wanted: Vec<TopicPartition>) -> [Offsets; 2] {
+    let [starts, ends] = &<[RefCell<Offsets>; 2]>::default();
+    runtime::all(vec![
+        list(&shard, &wanted, EARLIEST, starts),
+        list(&shard, &wanted, LATEST, ends),
+    ])
+    .await;
+    [starts.take(), ends.take()]
+}
+
+/// Sends one ListOffsets request to each leader.
+async fn list(
+    shard: &Rc<Shard>,
+    wanted: &[TopicPartition],
+    timestamp: i64,
+    found: &RefCell<Offsets>,
+) {
     let image = shard.image();
     let mut requests: BTreeMap<BrokerId, Vec<ListOffsetsTopic>> = BTreeMap::new();
     for ids in wanted.chunk_by(|a, b| a.topic_id == b.topic_id) {
@@ -42,19 +59,15 @@ pub(super) async fn high_watermarks(
                     partitions: Vec::new(),
                 });
             }
-            let latest = ListOffsetsPartition {
-                partition_index: index,
-                timestamp: LATEST,
-                ..Default::default()
-            };
-            topics.last_mut().expect("pushed above").partitions.push(latest);
+            let partition =
+                ListOffsetsPartition { partition_index: index, timestamp, ..Default::default() };
+            topics.last_mut().expect("pushed above").partitions.push(partition);
         }
     }
-    let found = RefCell::new(Vec::new());
     let request = async |(leader, topics): (BrokerId, Vec<ListOffsetsTopic>)| {
         let request = ListOffsetsRequest { topics, ..Default::default() };
         let response: Result<ListOffsetsResponse, _> =
-            peers::send(&shard, leader, &request, LIST_OFFSETS_VERSION).await;
+            peers::send(shard, leader, &request, LIST_OFFSETS_VERSION).await;
         for listed in response.map(|response| response.topics).unwrap_or_default() {
             let Some(topic) = image.topic(&listed.name) else { continue };
             let valid =
@@ -66,7 +79,6 @@ pub(super) async fn high_watermarks(
     };
     let all = runtime::all(requests.into_iter().map(request).collect());
     timer::before(Some(clock::now() + LOOKUP_MAX), all).await;
-    found.take()
 }
 
 /// The timestamps of the batches at these offsets, in their order, for as many as time allows.
