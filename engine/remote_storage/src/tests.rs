@@ -62,7 +62,7 @@ fn object_is_garbage_only_if_the_manifest_omits_it_and_no_later_writer_uploaded_
 #[test]
 fn retention_deletes_whole_objects_from_the_start() {
     let retained = |head: &Head, age_ms, bytes, unuploaded| {
-        head.retained(Offset(5), Retention { age_ms, bytes }, unuploaded, 3500).0
+        head.retained(Offset(5), Retention { age_ms, bytes }, unuploaded, 3500, |_| None).0
     };
     let mut head = head();
     assert_eq!(retained(&head, None, Some(201), 0), 5);
@@ -71,6 +71,9 @@ fn retention_deletes_whole_objects_from_the_start() {
     assert_eq!(retained(&head, Some(1000), None, 0), 20);
     head.entries[1].written_ms = 3000;
     assert_eq!(retained(&head, Some(1000), None, 0), 20, "a late upload does not extend retention");
+    let retention = Retention { age_ms: Some(1000), bytes: None };
+    let legacy = [3500, 4001].map(|now_ms| head.retained(Offset(5), retention, 0, now_ms, Some).0);
+    assert_eq!(legacy, [10, 30], "an older release counted from the write");
     head.entries[1].max_timestamp = -1;
     assert_eq!(retained(&head, Some(1000), None, 0), 10, "without timestamps, the upload counts");
     head.entries[0].max_timestamp = i64::MAX;

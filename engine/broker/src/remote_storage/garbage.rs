@@ -28,8 +28,14 @@ pub(super) async fn apply_retention(
     }
     let unuploaded_bytes = hosted.log.bytes_from(head.end).await?;
     let start = hosted.log_start();
-    let retained =
-        head.retained(start.max(head.start), retention, unuploaded_bytes, clock::unix_ms());
+    let legacy_ms = |written_ms| hosted.log.legacy_object_ms(written_ms);
+    let retained = head.retained(
+        start.max(head.start),
+        retention,
+        unuploaded_bytes,
+        clock::unix_ms(),
+        legacy_ms,
+    );
     let retained = retained.min(hosted.last_stable_offset());
     leader.check()?;
     if retained > start {

@@ -7,7 +7,7 @@ use crate::directory::superblock::{JOURNAL_VERSION, Superblock, Versions};
 use crate::journal::known::{KnownJournal, KnownJournals};
 use model::{BrokerId, DirectoryId, LeaderEpoch, TopicId, TopicPartition};
 use runtime::file::{File, OpenOptions};
-use runtime::{fs, random};
+use runtime::{clock, fs, random};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -72,6 +72,11 @@ impl DataDir {
             )));
         }
         let incarnation = known().map(|superblock| superblock.incarnation).max().unwrap_or(0) + 1;
+        let latest_ms = known().map(|stored| stored.upgraded_ms).max().unwrap_or(-1);
+        let upgraded_ms = match known().any(|stored| stored.upgraded_ms == 0) {
+            true => clock::unix_ms().max(latest_ms.saturating_add(1)),
+            false => latest_ms,
+        };
         let mut opened = Vec::new();
         for (path, (lock, stored, has_bad_copy)) in locked {
             let versions = stored.as_ref().map_or(Versions::CURRENT, |stored| stored.versions);
@@ -91,6 +96,7 @@ impl DataDir {
                 incarnation,
                 clean: false,
                 journals: stored.map(|stored| stored.journals).unwrap_or_default(),
+                upgraded_ms,
             };
             let mut dir = Self { path: path.clone(), superblock, was_clean, is_new, _lock: lock };
             match dir.begin(has_bad_copy || is_upgrade || is_new).await {

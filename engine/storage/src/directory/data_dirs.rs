@@ -13,7 +13,8 @@ use crate::directory::log_dir::remove_partition;
 use crate::directory::moves;
 use crate::directory::reserve::{Reserve, with_reserve};
 use crate::directory::topic_changes::CatalogStore;
-use crate::journal::replay::{Replay, replay_within};
+use crate::directory::upgrade::Upgrade;
+use crate::journal::replay::{PartitionNotes, Replay, replay_within};
 use crate::log::left_tails::LeftTails;
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::{BrokerId, DirectoryId, TopicId, TopicPartition};
@@ -148,6 +149,7 @@ pub async fn find_within(
     let LoadedCatalog { mut catalog, corrupt: damaged, renamed, needs_rewrite: mut is_behind } =
         load_catalog(&mut dirs, &mut listed, &mut failed).await?;
     recover_moves(&catalog, &mut dirs, &mut listed, &mut failed).await?;
+    load_upgrade(&mut dirs, &listed).await;
     let mut warnings = Vec::new();
     for path in damaged {
         warnings.push(format!(
@@ -187,6 +189,21 @@ pub async fn find_within(
     }
     found.catalog = catalog;
     Ok(found)
+}
+
+/// Determines which segments an older release wrote, before recovery or an append changes them.
+async fn load_upgrade(dirs: &mut [FoundDir], listed: &[Vec<TopicPartition>]) {
+    assert_eq!(dirs.len(), listed.len(), "each directory was listed");
+    let at_ms = dirs.first().map(|found| found.dir.superblock().upgraded_ms);
+    let Some(at_ms) = at_ms.filter(|ms| *ms > 0) else { return };
+    let contents = dirs.iter().zip(listed).map(|(found, ids)| {
+        let durable = |id| found.replay.partitions.get(id).map(PartitionNotes::durable);
+        (found.dir.path(), ids.iter().map(|id| (*id, durable(id).unwrap_or_default())).collect())
+    });
+    let upgrade = Arc::new(Upgrade::load(at_ms, &contents.collect::<Vec<_>>()).await);
+    for found in dirs {
+        found.replay.upgrade = Some(Arc::clone(&upgrade));
+    }
 }
 
 /// Retries transient errors a few times. A lack of file descriptors or memory must not take a

@@ -46,7 +46,7 @@ pub async fn write(dir: &Path, known: &HighWatermarks, durably: bool) -> Result<
 }
 
 /// Encodes one line per partition, and a last line with the checksum of the others.
-fn encode(known: &HighWatermarks) -> String {
+pub(super) fn encode(known: &HighWatermarks) -> String {
     let mut text = String::with_capacity(48 * (known.len() + 1));
     for (id, offset) in known {
         assert!(offset.0 >= 0, "a high watermark is not negative");
@@ -57,7 +57,7 @@ fn encode(known: &HighWatermarks) -> String {
     text
 }
 
-fn decode(bytes: &[u8]) -> Option<HighWatermarks> {
+pub(super) fn decode(bytes: &[u8]) -> Option<HighWatermarks> {
     let text = std::str::from_utf8(bytes).ok()?.strip_suffix('\n')?;
     let (lines, last) = text.split_at(text.rfind('\n').map_or(0, |at| at + 1));
     let sum = u32::from_str_radix(last.strip_prefix("crc32c ")?, 16).ok()?;

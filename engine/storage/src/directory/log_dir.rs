@@ -6,6 +6,7 @@ use crate::directory::pacer::Pacer;
 use crate::directory::reserve::Reserve;
 use crate::directory::sync_behind::SyncBehind;
 use crate::directory::tenant::Tenant;
+use crate::directory::upgrade::Upgrade;
 use crate::journal::journal::Journal;
 use crate::log::tail_cache::TailCache;
 use model::limits::{DISK_BLOCK_BYTES, INDEX_INTERVAL_BYTES};
@@ -145,6 +146,8 @@ pub struct LogDir {
     pub(crate) needs_sync: Cell<bool>,
     /// Whether the last shutdown was unclean.
     pub(crate) was_unclean: Cell<bool>,
+    /// The segments that an older release wrote, if one has used the node's directories.
+    pub(crate) upgrade: RefCell<Option<Arc<Upgrade>>>,
     /// The permits that limit how many files this shard's logs in the directory have open.
     files: Rc<Budget>,
     /// The logs that keep files open, each once, oldest first. It may include dropped logs.
@@ -209,6 +212,7 @@ impl LogDir {
             writing: Rc::default(),
             needs_sync: Cell::new(false),
             was_unclean: Cell::new(false),
+            upgrade: RefCell::default(),
             files: Budget::new(OPEN_FILES_MAX),
             kept_open: RefCell::default(),
             kept_open_max: Cell::new(KEPT_OPEN_MAX),

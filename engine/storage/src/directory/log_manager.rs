@@ -186,6 +186,7 @@ impl LogManager {
             home.set_id(dir.id);
             home.keep_open(config.open_files);
             home.set_unclean(replay.was_unclean);
+            home.upgrade.replace(replay.upgrade.clone());
             home
         };
         assert_eq!(dirs.len(), replays.len(), "each directory has a replay");

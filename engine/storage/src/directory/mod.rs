@@ -24,3 +24,4 @@ pub mod superblock;
 pub(crate) mod sync_behind;
 pub(crate) mod tenant;
 pub mod topic_changes;
+pub mod upgrade;

@@ -23,6 +23,7 @@ pub const JOURNAL_VERSION: u32 = 2;
 const FIXED_BYTES: usize = 61;
 const BLOCK_BYTES: usize = model::limits::DISK_BLOCK_BYTES;
 const KNOWN_JOURNAL_BYTES: usize = 20;
+const VERSIONS_BYTES: usize = 5;
 
 /// The versions of the stored data that change independently of each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +54,7 @@ impl Versions {
     /// Decodes the versions from `fields`, the superblock bytes after the list of journals. Formats
     /// up to 6 have no such fields and imply their versions.
     fn decode(format: u32, fields: &[u8]) -> Result<Self, String> {
-        let (journal, keys_are_placed) = match (format, fields.first_chunk::<5>()) {
+        let (journal, keys_are_placed) = match (format, fields.first_chunk::<VERSIONS_BYTES>()) {
             (..=5, _) => return Ok(Self::LEGACY),
             (6, _) => (2, true),
             (_, Some([journal @ .., placed])) => (u32::from_be_bytes(*journal), *placed == 1),
@@ -91,6 +92,9 @@ pub struct Superblock {
     pub clean: bool,
     /// The journals that recovery must find.
     pub journals: KnownJournals,
+    /// When the node first started after a release up to 0.2.0, in milliseconds since the Unix
+    /// epoch, or -1 if none has used it. Those releases ignore the field and write 0.
+    pub upgraded_ms: i64,
 }
 
 impl Superblock {
@@ -116,7 +120,10 @@ impl Superblock {
         if self.format_version >= FORMAT_VERSION {
             out.extend_from_slice(&self.versions.journal.to_be_bytes());
             out.push(u8::from(self.versions.keys_are_placed));
+        } else {
+            out.extend_from_slice(&[0; VERSIONS_BYTES]);
         }
+        out.extend_from_slice(&self.upgraded_ms.to_be_bytes());
         out.resize((out.len() + 4).next_multiple_of(BLOCK_BYTES) - 4, 0);
         let crc = crc32c::checksum(&out);
         out.extend_from_slice(&crc.to_be_bytes());
@@ -193,6 +200,7 @@ impl Superblock {
             });
             at += KNOWN_JOURNAL_BYTES;
         }
+        let rest = bytes[..bytes.len() - 4].get(at + VERSIONS_BYTES..).unwrap_or_default();
         Ok(Self {
             format_version: version,
             versions: Versions::decode(version, bytes.get(at..).unwrap_or_default())?,
@@ -203,6 +211,7 @@ impl Superblock {
             incarnation: u32_at(56).expect("length checked"),
             clean: bytes[60] == 1,
             journals: KnownJournals { start, journals },
+            upgraded_ms: rest.first_chunk().map_or(0, |ms| i64::from_be_bytes(*ms)),
         })
     }
 }

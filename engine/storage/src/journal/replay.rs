@@ -219,6 +219,8 @@ pub struct Replay {
     pub bytes: u64,
     /// Whether the last shutdown was unclean, so that unsynced writes may have survived in part.
     pub was_unclean: bool,
+    /// The segments that an older release wrote, if one has used the node's directories.
+    pub upgrade: Option<std::sync::Arc<crate::directory::upgrade::Upgrade>>,
     /// Set if a required journal file is missing, truncated or outdated. It may have held
     /// acknowledged bytes of any partition of the directory.
     pub lost: Option<StorageError>,

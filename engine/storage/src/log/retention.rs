@@ -124,7 +124,32 @@ impl Log {
             return Ok(false);
         }
         let max_timestamp = self.segment_max_timestamp(index).await?;
-        Ok(retention.is_expired(max_timestamp, || self.last_write_ms(index), now_ms))
+        let is_old = |ms| retention.is_expired(ms, || self.last_write_ms(index), now_ms);
+        Ok(is_old(max_timestamp) && self.legacy_segment_ms(index).is_none_or(is_old))
+    }
+
+    /// If an older release wrote the segment, the write time from which it counted the retention.
+    fn legacy_segment_ms(&self, index: usize) -> Option<i64> {
+        let upgrade = self.home().upgrade.borrow().clone()?;
+        let state = self.state.borrow();
+        let segment = &state.segments[index];
+        let (written_ms, latest_ms) = match segment.compacted {
+            None => (self.last_write_ms(index), i64::MAX),
+            // Each compaction writes a new file, which must not postpone the deadline indefinitely.
+            Some(_) => {
+                (fs::modified_ms(&segment.log_path(&self.dir())).unwrap_or(i64::MAX), upgrade.at_ms)
+            }
+        };
+        upgrade.covers(self.id, segment.base, written_ms).then_some(written_ms.min(latest_ms))
+    }
+
+    /// If a tiered object with this write time can have records of an older release, the time from
+    /// which their retention counts. Objects do not follow the bounds of segments, so that applies
+    /// to all objects of a partition that had segments at the upgrade.
+    #[must_use]
+    pub fn legacy_object_ms(&self, written_ms: i64) -> Option<i64> {
+        let upgrade = self.home().upgrade.borrow().clone()?;
+        upgrade.covers(self.id, Offset::ZERO, written_ms).then_some(written_ms.min(upgrade.at_ms))
     }
 
     /// The time of a segment's last write, in milliseconds since the Unix epoch.

@@ -1,6 +1,7 @@
 //! Storage tests of a broker process: SIGKILL under load, retention and deletion, and recovery from
 //! a full disk.
 
+use crate::common::sharer::set_topic_config;
 use crate::common::{BrokerExt, Client, Mounted, batch, default_broker, single_node, temporary};
 use model::record_batch::BatchBuilder;
 use model::{Compression, crc32c};
@@ -419,4 +420,56 @@ fn quiet_partitions_with_acks_1_share_their_disk_writes() {
             ROUNDS + 1
         );
     }
+}
+
+/// Clears the time of the upgrade in the superblocks, as a start of 0.2.0 or an older release does.
+fn mark_as_used_by_older_release(dir: &Path) {
+    for path in ["superblock.0", "superblock.1"].map(|name| dir.join(name)) {
+        let mut bytes = std::fs::read(&path).unwrap();
+        let (body, crc) = bytes.split_last_chunk_mut().unwrap();
+        let journals_end = 69 + 20 * usize::from(body[64]);
+        body[journals_end..].fill(0);
+        *crc = crc32c::checksum(body).to_be_bytes();
+        std::fs::write(path, bytes).unwrap();
+    }
+}
+
+#[test]
+fn upgrade_keeps_imported_records_of_old_segments_only() {
+    let dir = temporary();
+    let start = |interval_ms| {
+        let flags = ["--weir.shards", "1", "--log.retention.check.interval.ms", interval_ms];
+        start(dir.path().to_str().unwrap(), &flags)
+    };
+    let import = |client: &mut Client, partition| {
+        let frame = client.produce_frame("t", -1, &[(partition, &batch(10, 10))]);
+        client.send(&frame);
+        client.read_produce_response().unwrap()[0].2 + 10
+    };
+    let mut old = start("3600000");
+    create(&mut old.client(), "t", 4, &[("retention.ms", "86400000")]);
+    import(&mut old.client(), 0);
+    old.kill();
+    mark_as_used_by_older_release(dir.path());
+    for (step, new) in [("upgrade", 1), ("restart", 2), ("corrupt file", 3)] {
+        for file in std::fs::read_dir(dir.path()).unwrap().map(Result::unwrap) {
+            if new == 3 && file.file_name().to_string_lossy().starts_with("upgrade-") {
+                std::fs::write(file.path(), "corrupt").unwrap();
+            }
+        }
+        let mut broker = start("50");
+        let mut client = broker.client();
+        import(&mut client, 0);
+        // A whole retention check lies between the first and the last deletion.
+        for _ in 0..3 {
+            let end = import(&mut client, new);
+            eventually("a new segment expires", || earliest(&mut client, new) == end);
+        }
+        assert_eq!(earliest(&mut client, 0), 0, "{step}");
+        broker.stop();
+    }
+    let broker = start("50");
+    let mut client = broker.client();
+    assert_eq!(set_topic_config(&mut client, "t", "retention.ms", "1"), 0);
+    eventually("the old segment expires", || earliest(&mut client, 0) == 40);
 }
