@@ -1,12 +1,12 @@
 //! Broker liveness: heartbeats, fencing and controlled shutdown (KIP-631).
 
-use crate::controller::Controller;
+use crate::controller::{Controller, LogReports};
 use crate::events::EventKind;
 use crate::partition_change::Change;
 use model::{ErrorCode, log_event};
 use wire::messages::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, BrokerHeartbeatRequest,
-    BrokerHeartbeatResponse,
+    BrokerHeartbeatResponse, ReplicaLog,
 };
 use wire::metadata_records::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord,
@@ -16,6 +16,32 @@ use wire::metadata_records::{
 const PRODUCER_ID_BLOCK_SIZE: i32 = 1000;
 
 impl Controller {
+    /// Records the logs in a heartbeat, and holds the elections that have waited for it.
+    fn on_log_reports(&mut self, request: &BrokerHeartbeatRequest) {
+        let BrokerHeartbeatRequest { broker_id, reports_logs, has_crashed, is_unsure, .. } =
+            *request;
+        let before = self.log_reports.remove(&broker_id);
+        let timed = |log: &ReplicaLog| {
+            let id = (log.topic_id, log.partition_index);
+            let known = before.as_ref().and_then(|before| before.logs.get(&id));
+            let known = known.filter(|(known, _)| known.leader_epoch == log.leader_epoch);
+            (id, (log.clone(), known.map_or(self.now_ms, |(_, ms)| *ms)))
+        };
+        let since_ms = before.as_ref().map_or(self.now_ms, |before| before.since_ms);
+        let logs = request.logs.iter().map(timed).collect();
+        self.log_reports
+            .insert(broker_id, LogReports { since_ms, reports_logs, has_crashed, is_unsure, logs });
+        if before.is_none() {
+            return self.change_partitions(|_, one| (one.leader < 0).then(Change::default));
+        }
+        for log in &request.logs {
+            let topic = self.state.topics.get(&log.topic_id);
+            let partition = topic.and_then(|topic| topic.partitions.get(&log.partition_index));
+            let offline = partition.filter(|partition| partition.leader < 0);
+            self.write(offline.and_then(|one| self.change_record(one, Change::default())));
+        }
+    }
+
     /// Checks that a request's broker epoch matches the broker's registration.
     pub(crate) fn check_epoch(&self, id: i32, epoch: i64) -> Result<(), ErrorCode> {
         match self.state.brokers.get(&id).is_some_and(|known| known.broker_epoch == epoch) {

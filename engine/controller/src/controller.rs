@@ -1,7 +1,6 @@
 //! The active controller's state machine, which turns decisions into metadata records.
 
 use crate::events::{Event, Events};
-use crate::longest_log::LogReports;
 use crate::mutation_quota::{MutationBuckets, MutationQuota, Requester};
 use crate::state::State;
 use auth::Identity;
@@ -12,8 +11,9 @@ use metadata::features::{
     STREAMS_GROUPS,
 };
 use metadata::topic_settings;
-use model::log_event;
+use model::{TopicId, log_event};
 use std::collections::BTreeMap;
+use wire::messages::ReplicaLog;
 use wire::metadata_records::{
     AbortTransactionRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord, NoOpRecord,
     RegisterBrokerRecord,
@@ -83,6 +83,19 @@ pub(crate) struct BrokerSession {
     /// During a controlled shutdown, the offset that all other active brokers must apply before
     /// this broker may stop.
     pub(crate) shutdown_offset: Option<i64>,
+}
+
+/// What a broker's heartbeats say about its replicas of the partitions without a leader.
+#[derive(Debug, Default)]
+pub(crate) struct LogReports {
+    /// The time of the first heartbeat that this controller got from the broker's incarnation.
+    pub(crate) since_ms: u64,
+    /// False for Apache Kafka's brokers and older releases.
+    pub(crate) reports_logs: bool,
+    pub(crate) has_crashed: bool,
+    pub(crate) is_unsure: bool,
+    /// Each log with the time of its first report.
+    pub(crate) logs: BTreeMap<(TopicId, i32), (ReplicaLog, u64)>,
 }
 
 /// The active controller's state machine. Each decision produces metadata records, and its response
@@ -341,11 +354,11 @@ impl Controller {
     }
 
     /// Generates a random id.
-    pub(crate) fn fresh_id(&mut self) -> model::TopicId {
+    pub(crate) fn fresh_id(&mut self) -> TopicId {
         let mut bytes = [0; 16];
         for part in bytes.chunks_exact_mut(4) {
             part.copy_from_slice(&(self.random_below(1 << 32) as u32).to_be_bytes());
         }
-        model::TopicId::from_random(bytes)
+        TopicId::from_random(bytes)
     }
 }

@@ -4,28 +4,13 @@
 //! Such a replica moves from the ELR to the last known ELR. A fault can also remove that write without
 //! a trace, so even an eligible replica that has crashed waits one session timeout for another log.
 
-use crate::controller::Controller;
-use crate::partition_change::{Change, listed};
-use model::TopicId;
-use std::collections::BTreeMap;
-use wire::messages::{BrokerHeartbeatRequest, ReplicaLog};
+use crate::controller::{Controller, LogReports};
+use crate::state::listed;
+use wire::messages::ReplicaLog;
 use wire::metadata_records::PartitionRecord;
 
 /// An unsure replica that was the only one in the ISR waits this many session timeouts for another.
 const LONE_WAIT_SESSIONS: u64 = 30;
-
-/// What a broker's heartbeats say about its replicas of the partitions without a leader.
-#[derive(Debug, Default)]
-pub(crate) struct LogReports {
-    /// The time of the first heartbeat that this controller got from the broker's incarnation.
-    since_ms: u64,
-    /// False for Apache Kafka's brokers and older releases.
-    reports_logs: bool,
-    has_crashed: bool,
-    is_unsure: bool,
-    /// Each log with the time of its first report.
-    logs: BTreeMap<(TopicId, i32), (ReplicaLog, u64)>,
-}
 
 /// The result of comparing the logs of a partition.
 pub(crate) enum Comparison {
@@ -51,32 +36,6 @@ fn length(log: &ReplicaLog) -> (Option<i32>, i64) {
 }
 
 impl Controller {
-    /// Records the logs in a heartbeat, and holds the elections that have waited for it.
-    pub(crate) fn on_log_reports(&mut self, request: &BrokerHeartbeatRequest) {
-        let BrokerHeartbeatRequest { broker_id, reports_logs, has_crashed, is_unsure, .. } =
-            *request;
-        let before = self.log_reports.remove(&broker_id);
-        let timed = |log: &ReplicaLog| {
-            let id = (log.topic_id, log.partition_index);
-            let known = before.as_ref().and_then(|before| before.logs.get(&id));
-            let known = known.filter(|(known, _)| known.leader_epoch == log.leader_epoch);
-            (id, (log.clone(), known.map_or(self.now_ms, |(_, ms)| *ms)))
-        };
-        let since_ms = before.as_ref().map_or(self.now_ms, |before| before.since_ms);
-        let logs = request.logs.iter().map(timed).collect();
-        self.log_reports
-            .insert(broker_id, LogReports { since_ms, reports_logs, has_crashed, is_unsure, logs });
-        if before.is_none() {
-            return self.change_partitions(|_, one| (one.leader < 0).then(Change::default));
-        }
-        for log in &request.logs {
-            let topic = self.state.topics.get(&log.topic_id);
-            let partition = topic.and_then(|topic| topic.partitions.get(&log.partition_index));
-            let offline = partition.filter(|partition| partition.leader < 0);
-            self.write(offline.and_then(|one| self.change_record(one, Change::default())));
-        }
-    }
-
     /// An active broker's report of its replica in the partition's current leader epoch.
     fn log_on(&self, partition: &PartitionRecord, id: i32) -> Option<&(ReplicaLog, u64)> {
         let reported =
@@ -147,7 +106,8 @@ impl Controller {
         };
         let leader = reference.and_then(|(first, reference)| {
             let complete = online.iter().rev().filter(|(_, log)| contains(log, reference));
-            let (leader, _) = complete.max_by_key(|(id, log)| (length(log), *id == first))?;
+            let (leader, _) =
+                complete.max_by_key(|(id, log)| (length(log), !log.is_corrupt, *id == first))?;
             Some(Comparison::Elect(*leader, !eligible.contains(&first)))
         });
         let has_eligible = eligible.iter().any(|id| self.may_lead(partition, *id));

@@ -7,7 +7,7 @@
 
 use crate::controller::Controller;
 use crate::longest_log::Comparison;
-use crate::state::{NO_BROKER, NO_LEADER_CHANGE, RECOVERING};
+use crate::state::{NO_BROKER, NO_LEADER_CHANGE, RECOVERING, listed};
 use metadata::features::ELIGIBLE_LEADERS;
 use model::{DirectoryId, TopicId};
 use std::ops::RangeBounds;
@@ -58,11 +58,6 @@ impl Change {
         let in_sync = partition.isr.iter().copied().filter(|id| *id != broker).collect();
         Self { in_sync: Some(in_sync), ..Self::default() }
     }
-}
-
-/// The content of an optional tagged list, which is empty if absent.
-pub(crate) fn listed(list: &Option<Vec<i32>>) -> &[i32] {
-    list.as_deref().unwrap_or_default()
 }
 
 impl Controller {

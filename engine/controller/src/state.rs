@@ -61,6 +61,11 @@ pub struct State {
     transaction: TransactionBuffer,
 }
 
+/// The content of an optional tagged list, which is empty if absent.
+pub(crate) fn listed(list: &Option<Vec<i32>>) -> &[i32] {
+    list.as_deref().unwrap_or_default()
+}
+
 impl State {
     /// Applies the next record of the log.
     ///

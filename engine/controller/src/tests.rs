@@ -651,3 +651,77 @@ pub(crate) fn decide<R: ControllerRequest>(
 ) -> R::Response {
     model::at_once(request.decide(controller, &QuorumView::default(), &mut async || ()))
 }
+
+/// What a broker knows of its records after a crash.
+#[derive(Clone, Copy, PartialEq)]
+enum Recovery {
+    Sure,
+    Unsure,
+    Lost,
+}
+
+/// A broker, its recovery, and the end offset of each leader epoch in its log.
+type Restart = (i32, Recovery, &'static [(i32, i64)]);
+
+/// Crashes brokers 1, 2 and 3 in this order, which leaves 2 and 3 in the ELR. Restarts some, and
+/// returns the leader at once and after two session timeouts.
+fn leaders_after_a_crash(restarts: &[Restart]) -> [i32; 2] {
+    let mut all = Cluster::new(3);
+    (1..=3).for_each(|id| all.0.on_broker_exited(id, all.epoch(id)));
+    assert_eq!(all.leadership(), (-1, vec![], vec![2, 3]));
+    let report = |all: &mut Cluster, &(id, recovery, ends): &Restart| {
+        let PartitionRecord { topic_id, leader_epoch, .. } = *all.partition();
+        let mut log = ReplicaLog {
+            topic_id,
+            leader_epoch,
+            end_offset: 0,
+            is_online: true,
+            ..Default::default()
+        };
+        for &(epoch, end) in ends {
+            log.epochs
+                .push(EpochStart { epoch, offset: std::mem::replace(&mut log.end_offset, end) });
+        }
+        all.heartbeat(id, |beat| {
+            (beat.reports_logs, beat.has_crashed, beat.logs) = (true, true, vec![log]);
+            beat.is_unsure = recovery == Recovery::Unsure;
+        });
+    };
+    for restart @ &(id, recovery, _) in restarts {
+        let epoch_if = |wanted| if recovery == wanted { all.epoch(id) } else { -1 };
+        let mut request = registration(id, 2, epoch_if(Recovery::Sure));
+        request.unsure_broker_epoch = epoch_if(Recovery::Unsure);
+        assert_eq!(all.0.register(&request, CLUSTER).error_code, 0);
+        report(&mut all, restart);
+    }
+    let at_once = all.partition().leader;
+    all.0.now_ms += 2 * SESSION_MS;
+    restarts.iter().for_each(|restart| report(&mut all, restart));
+    [at_once, all.partition().leader]
+}
+
+#[test]
+fn longest_log_leads_after_a_crash_of_all_replicas() {
+    use Recovery::{Lost, Sure, Unsure};
+    const SHORT: &[(i32, i64)] = &[(0, 9)];
+    const LONG: &[(i32, i64)] = &[(0, 10)];
+    let cases: [(&str, &[Restart], [i32; 2]); 10] = [
+        ("an unsure replica waits for an eligible one", &[(3, Unsure, SHORT)], [-1, -1]),
+        ("the eligible one leads", &[(3, Unsure, SHORT), (2, Sure, LONG)], [2, 2]),
+        ("all are unsure", &[(3, Unsure, SHORT), (2, Unsure, SHORT), (1, Unsure, LONG)], [1, 1]),
+        ("one stays down", &[(2, Unsure, SHORT), (1, Unsure, LONG)], [-1, 1]),
+        ("a loss leaves no trace", &[(3, Sure, SHORT), (2, Sure, LONG)], [2, 2]),
+        ("an eligible replica leads alone", &[(2, Sure, LONG)], [-1, 2]),
+        ("lost data is no evidence", &[(3, Lost, SHORT), (1, Sure, SHORT)], [-1, -1]),
+        ("the last leader has lost data", &[(3, Lost, SHORT), (2, Lost, LONG)], [-1, 2]),
+        (
+            "a diverging log is not longer",
+            &[(2, Unsure, LONG), (1, Sure, &[(0, 9), (1, 20)])],
+            [-1, 2],
+        ),
+        ("a whole epoch is lost", &[(2, Unsure, SHORT), (1, Sure, &[(0, 9), (1, 10)])], [-1, 1]),
+    ];
+    for (name, restarts, leaders) in cases {
+        assert_eq!(leaders_after_a_crash(restarts), leaders, "{name}");
+    }
+}

@@ -576,4 +576,34 @@ mod tests {
         assert!(!voter.on_vote(&last, 0).is_granted && !voter.on_leader(other.id, i32::MAX, 0));
         assert!(voter.is_leader() && voter.epoch() == 3);
     }
+
+    #[test]
+    fn unsure_voter_supports_only_the_longest_log_until_it_has_caught_up() {
+        let [me, short, long] = [1, 2, 3].map(|id| ReplicaKey { id: NodeId(id), directory_id: 7 });
+        let settings = Settings { me, election_timeout_ms: 100, fetch_timeout_ms: 200 };
+        let (kept, log) =
+            (ElectionState { epoch: 2, voted_for: None }, LogEnd { epoch: 2, offset: 5 });
+        let mut voter = Voter::new(settings, vec![me, short, long], kept, log, 0, 7);
+        voter.set_unsure(0);
+        let request = |candidate, offset| VoteRequest {
+            candidate,
+            epoch: 2,
+            log: LogEnd { offset, ..log },
+            is_pre_vote: true,
+        };
+        // Only `long` still has the record at offset 5, which this voter had acknowledged.
+        assert!(!voter.on_vote(&request(short, 5), 0).is_granted);
+        assert!(voter.clone().on_vote(&request(short, 5), 3_000).is_granted, "`long` stays away");
+        voter.on_time(voter.next_ms());
+        let granted = VoteResult { is_granted: true, epoch: 2, leader: None };
+        voter.on_vote_response(short.id, &request(me, 5), &granted, 100);
+        assert_eq!(voter.epoch(), 2, "its own log does not win a pre-vote");
+        assert!(voter.on_vote(&request(long, 6), 100).is_granted);
+        assert!(!voter.on_vote(&request(short, 5), 100).is_granted);
+        voter.on_fetched(long.id, 3, 5, 200);
+        assert!(voter.is_unsure());
+        voter.on_log(LogEnd { epoch: 3, offset: 7 });
+        voter.on_fetched(long.id, 3, 7, 200);
+        assert!(!voter.is_unsure());
+    }
 }

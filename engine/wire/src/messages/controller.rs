@@ -86,6 +86,7 @@ message! {
         end_offset: i64 = -1, _,
         epochs: Vec<EpochStart> = Vec::new(), _,
         is_online: bool = false, _,
+        is_corrupt: bool = false, _,
     }
 }
 message! {
