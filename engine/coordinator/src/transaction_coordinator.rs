@@ -73,6 +73,8 @@ pub struct TransactionCoordinator {
     config: TransactionConfig,
     transactions: BTreeMap<String, Transaction>,
     deadlines: BTreeSet<(u64, String)>,
+    /// The transactional ids whose latest record may be lost.
+    outdated: BTreeSet<String>,
     effects: TransactionEffects,
     /// The coordinator epoch that markers carry. It increases with each change of coordinator.
     epoch: i32,
@@ -88,6 +90,7 @@ impl TransactionCoordinator {
             config,
             transactions: BTreeMap::new(),
             deadlines: BTreeSet::new(),
+            outdated: BTreeSet::new(),
             effects: TransactionEffects::default(),
             epoch,
             load_generation: 0,
@@ -111,12 +114,25 @@ impl TransactionCoordinator {
     /// # Errors
     /// The key or value is malformed, or the value has an unsupported version.
     pub fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), WireError> {
-        match read_transaction(key, value)? {
-            Some((id, Some(transaction))) => drop(self.transactions.insert(id, transaction)),
-            Some((id, None)) => drop(self.transactions.remove(&id)),
-            None => {}
+        let Some((id, transaction)) = read_transaction(key, value)? else { return Ok(()) };
+        // The other states can follow from an outdated record without a request of the producer.
+        let confirmed = [TransactionState::Empty, TransactionState::Ongoing];
+        if transaction.as_ref().is_none_or(|one| confirmed.contains(&one.state)) {
+            self.outdated.remove(&id);
         }
+        match transaction {
+            Some(transaction) => self.transactions.insert(id, transaction),
+            None => self.transactions.remove(&id),
+        };
         Ok(())
+    }
+
+    /// Records that the log has lost records at this point of the replay. Partitions may have seen
+    /// later epochs and would fence the next producers, so those get new producer ids.
+    pub fn on_lost_records(&mut self) {
+        if self.outdated.len() < self.transactions.len() {
+            self.outdated = self.transactions.keys().cloned().collect();
+        }
     }
 
     /// Completes loading after replay. Restarts the timeouts of ongoing transactions, and resends
@@ -252,10 +268,9 @@ impl TransactionCoordinator {
         if timeout_ms <= 0 || timeout_ms > self.config.timeout_ms_max {
             return Err(ErrorCode::InvalidTransactionTimeout);
         }
-        if !self.transactions.contains_key(id) {
+        let Some(transaction) = self.transactions.get_mut(id) else {
             return self.register_id(now, id, timeout_ms, fresh);
-        }
-        let transaction = self.transactions.get_mut(id).expect("checked above");
+        };
         let is_exhausted = |epoch: i16| epoch >= EPOCH_LAST;
         let expected = expected.filter(|stated| is_real_producer(*stated, transaction.producer));
         if let Some(expected) = expected {
@@ -280,6 +295,7 @@ impl TransactionCoordinator {
             _ => {}
         }
         let current = transaction.producer;
+        let is_outdated = expected.is_none() && self.outdated.remove(id);
         match expected {
             // A retry whose response was lost gets the current producer without another bump.
             Some(expected)
@@ -290,7 +306,7 @@ impl TransactionCoordinator {
             Some(expected) if expected.epoch != current.epoch => {
                 return Err(ErrorCode::ProducerFenced);
             }
-            _ if is_exhausted(current.epoch) => {
+            _ if is_exhausted(current.epoch) || is_outdated => {
                 transaction.previous_id = Some(current.id);
                 transaction.producer = Producer { id: fresh, epoch: 0 };
                 transaction.last_epoch = None;

@@ -74,6 +74,8 @@ pub(crate) trait Machine: Sized + 'static {
     ) -> Result<(), WireError>;
     /// Applies a transaction marker.
     fn on_marker(&mut self, marker: Marker);
+    /// Called during a load for a gap that `weir repair` has left in place of records.
+    fn on_lost_records(&mut self) {}
     fn on_loaded(&mut self, here: StepContext<'_>, now: Now);
     /// The number of entries in the state.
     fn count(&self) -> usize;
@@ -151,6 +153,8 @@ pub(crate) struct StateLog<M: Machine> {
     /// The deadline for which the timer task is waiting.
     armed_for: Cell<Option<u64>>,
     timer_runs: Cell<bool>,
+    /// Whether the last load met corruption, whose repair ends the backoff.
+    awaits_repair: Cell<bool>,
     /// The partition's local leadership counter (`hosted.term()`) when this `StateLog` was created.
     /// If the counter has changed since, this leadership has ended.
     term: u64,
@@ -328,6 +332,7 @@ impl<M: Machine> StateLog<M> {
             failures: Cell::new(hosted.failures()),
             armed_for: Cell::new(None),
             timer_runs: Cell::new(false),
+            awaits_repair: Cell::new(false),
             term: hosted.term(),
             builder: RefCell::default(),
             hosted,
@@ -526,13 +531,14 @@ impl<M: Machine> StateLog<M> {
             if self.hosted.failures() != self.failures.get() {
                 self.unload("records were lost to a full or failed disk");
             }
+            let is_repaired = self.awaits_repair.get() && !self.hosted.log.is_corrupt();
             match self.state.get() {
                 LoadState::Loaded => return Ok(()),
                 LoadState::Loading => {
                     let over = || (self.state.get() != LoadState::Loading).then_some(());
                     self.changed.until(over).await;
                 }
-                LoadState::Unloaded { retry_at } if clock::now() < retry_at => {
+                LoadState::Unloaded { retry_at } if clock::now() < retry_at && !is_repaired => {
                     return Err(ErrorCode::CoordinatorNotAvailable);
                 }
                 LoadState::Unloaded { .. } => {
@@ -551,6 +557,7 @@ impl<M: Machine> StateLog<M> {
         let mut machine = M::empty(shard, self.hosted.leader.borrow().epoch(), self.loads.get());
         let began = clock::now();
         let replayed = self.replay(&mut machine).await;
+        self.awaits_repair.set(replayed.is_err() && self.hosted.log.is_corrupt());
         if self.has_resigned() {
             // The leadership ended during the load, so the result is discarded.
             self.state.set(LoadState::Unloaded { retry_at: Nanos::default() });
@@ -609,6 +616,13 @@ impl<M: Machine> StateLog<M> {
             if batch.is_control() {
                 Marker::read(batch).into_iter().for_each(|marker| machine.on_marker(marker));
                 return Ok(());
+            }
+            // Replication writes empty batches too.
+            if batch.record_count() == 0
+                && batch.max_timestamp() < 0
+                && !self.hosted.has_followers()
+            {
+                machine.on_lost_records();
             }
             let producer = batch.producer().filter(|_| batch.is_transactional());
             let in_transaction = producer.map(|producer| producer.id);

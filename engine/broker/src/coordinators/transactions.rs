@@ -101,6 +101,10 @@ impl Machine for TransactionCoordinator {
 
     fn on_marker(&mut self, _: Marker) {}
 
+    fn on_lost_records(&mut self) {
+        Self::on_lost_records(self);
+    }
+
     fn on_loaded(&mut self, _: StepContext<'_>, now: Now) {
         Self::on_loaded(self, now);
     }
