@@ -25,3 +25,4 @@ mod shard;
 mod share_groups;
 
 pub use error::BrokerError;
+pub use partitions::producer_state::read_snapshot;

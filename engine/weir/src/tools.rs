@@ -1,6 +1,7 @@
 //! `weir inspect` and `weir repair`, which decode, check and repair the data directories of stopped
 //! nodes.
 
+use broker::read_snapshot;
 use runtime::{Io, Runtime};
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
@@ -75,8 +76,9 @@ pub(crate) fn repair(dirs: &[PathBuf], only: &[String], mode: Mode) -> ExitCode 
     let print = |line: &str| {
         say!("{line}");
     };
-    let repaired =
-        on_runtime(Repair { mode, only, print: &print, is_hidden: &is_hidden }.run(dirs));
+    let repaired = on_runtime(
+        Repair { mode, only, print: &print, is_hidden: &is_hidden, read_snapshot }.run(dirs),
+    );
     match repaired {
         Some(Ok(false)) => ExitCode::SUCCESS,
         Some(Ok(true)) => ExitCode::from(EXIT_CORRUPT),

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use testkit::Command;
 
 /// The simulations. Each is a test in the package that `package_of` returns.
-pub(crate) const SIMULATIONS: [&str; 10] = [
+pub(crate) const SIMULATIONS: [&str; 11] = [
     "storage",
     "node",
     "groups",
@@ -23,9 +23,11 @@ pub(crate) const SIMULATIONS: [&str; 10] = [
     "quorum",
     "tiered",
     "bucket",
+    "damage",
 ];
 /// The simulations that run whole brokers.
-const BROKER_SIMULATIONS: [&str; 5] = ["cluster", "replicated", "quorum", "tiered", "bucket"];
+const BROKER_SIMULATIONS: [&str; 6] =
+    ["cluster", "replicated", "quorum", "tiered", "bucket", "damage"];
 
 /// Returns the package of a simulation. Whole-broker simulations have a separate crate, so that the
 /// others do not wait for the broker to compile.

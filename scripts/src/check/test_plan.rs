@@ -46,10 +46,11 @@ const QUICK: [&str; 8] = [
 /// The number of additional seeds that each simulation runs in one batch. Each is below the
 /// simulation's default number of seeds; with at least the default, a simulation also asserts how
 /// often every kind of fault occurred.
-const SEEDS: [(&str, u64); 11] = [
+const SEEDS: [(&str, u64); 12] = [
     ("quorum", 2),
     ("tiered", 1),
     ("bucket", 2),
+    ("damage", 8),
     ("replicated", 4),
     ("cluster", 4),
     ("compaction", 2),

@@ -88,6 +88,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "engine/testing/sim_cluster",
         &[
+            "admin",
+            "storage",
             "model",
             "runtime",
             "wire",

@@ -7,11 +7,12 @@
 use crate::partitions::log_walk::{walk, walk_while};
 use config::logging::warning;
 use model::{Offset, RecordBatch};
-use partition::Producers;
+use partition::{Aborted, Producers};
 use runtime::clock;
 use runtime::notify::Notify;
 use std::cell::{Cell, Ref, RefCell, RefMut};
-use storage::{Log, StorageError};
+use storage::tools::repair::KnownTransactions;
+use storage::{AbortedSpan, Log, StorageError};
 
 /// The name of the snapshot file in the partition's directory.
 const FILE: &str = storage::log::side_files::PRODUCERS_FILE;
@@ -21,6 +22,18 @@ const SNAPSHOT_EVERY_BYTES: u64 = 64 * 1024 * 1024;
 /// A shutdown skips the snapshot if the producer state is unchanged and fewer bytes were appended
 /// since the last one.
 const CLOSE_SNAPSHOT_BYTES_MIN: u64 = 4 * 1024 * 1024;
+
+/// Decodes a producer snapshot for `weir repair`, if it has the outcome of every transaction.
+#[must_use]
+pub fn read_snapshot(bytes: &[u8]) -> Option<KnownTransactions> {
+    let (known, end) = Producers::decode(bytes)?;
+    let span = |Aborted { producer, first, last }| AbortedSpan { producer, first, last };
+    known.uncertain_range().is_none().then(|| KnownTransactions {
+        end,
+        aborted: known.aborted(Offset::ZERO, end).map(span).collect(),
+        open: known.iter().filter_map(|one| Some((one.producer.id, one.open_since?))).collect(),
+    })
+}
 
 /// The encoded producer state as of `end`. It must not be written before the log is durable up to
 /// `end`.

@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 use storage::directory::reserve::with_reserve;
-use storage::tools::repair::TRUNCATED_FILE;
+use storage::tools::repair::{GAPS_FILE, TRUNCATED_FILE};
 use storage::{Log, StorageError};
 
 const FILE: &str = storage::log::side_files::REMOTE_FILE;
@@ -81,6 +81,15 @@ pub(crate) struct Recorded {
     pub(crate) is_start_missing: bool,
     /// `weir repair` has truncated the log, so the bucket may be ahead of it.
     pub(crate) is_truncated: bool,
+    /// `weir repair` has left gaps below this offset, whose records the bucket may have.
+    pub(crate) gaps_below: Option<Offset>,
+}
+
+impl Recorded {
+    /// Whether the replica must compare its log with the bucket before it leads.
+    pub(crate) fn was_repaired(self) -> bool {
+        self.is_truncated || self.gaps_below.is_some()
+    }
 }
 
 /// What a leader knows of the commit markers that are not in the bucket.
@@ -267,11 +276,19 @@ impl Tier {
         name: &str,
         is_tiered: bool,
     ) -> Result<Recorded, StorageError> {
-        let [has_start, is_truncated] = log.has_side_files([FILE, TRUNCATED_FILE]);
+        let [has_start, is_truncated, has_gaps] =
+            log.has_side_files([FILE, TRUNCATED_FILE, GAPS_FILE]);
         let mut recorded =
             Recorded { is_truncated: is_truncated && is_tiered, ..Recorded::default() };
         if is_truncated && !is_tiered {
             log.remove_side_file(TRUNCATED_FILE).await?;
+        }
+        if has_gaps && is_tiered {
+            let bytes = log.load_side_file(GAPS_FILE).await?.unwrap_or_default();
+            let end = String::from_utf8_lossy(&bytes).trim().parse();
+            recorded.gaps_below = Some(end.map_or(log.log_end(), Offset));
+        } else if has_gaps {
+            log.remove_side_file(GAPS_FILE).await?;
         }
         if has_start {
             recorded.start = Self::read_start(log, name).await?;
@@ -336,12 +353,16 @@ impl Tier {
         self.store_start(log, self.start().unwrap_or_default()).await
     }
 
-    /// Removes the marker file which says that `weir repair` has truncated the log, because the
-    /// replica no longer needs the bucket to recover the removed records.
-    pub(crate) async fn forget_truncation(&self, log: &Log) -> Result<(), StorageError> {
+    /// Removes the marker files of `weir repair`, because the replica no longer needs the bucket
+    /// to recover the removed records.
+    pub(crate) async fn forget_repair(&self, log: &Log) -> Result<(), StorageError> {
         if self.recorded.get().is_truncated {
             log.remove_side_file(TRUNCATED_FILE).await?;
             self.recorded.set(Recorded { is_truncated: false, ..self.recorded.get() });
+        }
+        if self.recorded.get().gaps_below.is_some() {
+            log.remove_side_file(GAPS_FILE).await?;
+            self.recorded.set(Recorded { gaps_below: None, ..self.recorded.get() });
         }
         Ok(())
     }

@@ -57,7 +57,7 @@ impl HostedPartition {
         let is_new = self.role.get() == Role::Follower
             && self.tier.compared_in.get() != Some(placed.leader_epoch);
         let may_lack = placed.is_recovering && topic.tiering.is_enabled
-            || self.tier.recorded.get().is_truncated;
+            || self.tier.recorded.get().was_repaired();
         self.tier.has_store && may_lack && is_new
     }
 

@@ -3,7 +3,7 @@
 
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::remote_log;
-use crate::remote_storage::agreement;
+use crate::remote_storage::{agreement, eviction};
 use crate::replication::resync;
 use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
@@ -67,7 +67,7 @@ pub(super) async fn follow(
         return Ok(());
     }
     // A follower fetches from its leader the records that `weir repair` has removed from its log.
-    hosted.tier.forget_truncation(&hosted.log).await?;
+    hosted.tier.forget_repair(&hosted.log).await?;
     let archive = shard.remote.readable().await?;
     let head = archive.head(hosted.id).await?.head;
     let has_grown = started_at.is_none_or(|offset| offset < head.end);
@@ -103,13 +103,14 @@ pub(super) async fn reconcile(
     let writer = Writer { generation: archive.generation, epoch, token: shard.node.remote.token() };
     let stored = archive.head(id).await?;
     let mut head = Head::clone(&stored.head);
+    eviction::evict_gaps(&archive, hosted, &head).await?;
     let differs = match agreement::check(shard, hosted, &head).await {
         Err(Failure::Mismatch(_)) => head.end >= hosted.log.log_start(),
         other => other.map(|()| false)?,
     };
     // A log that is empty, or that a repair has truncated, is extended and need not be discarded.
     let is_prefix =
-        log_end == Offset::ZERO || hosted.tier.recorded.get().is_truncated && log_end < head.end;
+        log_end == Offset::ZERO || hosted.tier.recorded.get().was_repaired() && log_end < head.end;
     let adopts = differs && (is_prefix || is_unclean(shard, hosted));
     let Some(last) = head.entries.last().filter(|_| adopts) else {
         return lead(shard, hosted, (&archive, &stored), writer).await;
@@ -160,7 +161,12 @@ async fn lead(
     writer: Writer,
 ) -> Result<(), Failure> {
     let (mut head, log_end) = (Head::clone(&stored.head), hosted.log.log_end());
-    let open = remote_log::open_transactions(&hosted.producers.borrow(), log_end);
+    let mut open = remote_log::open_transactions(&hosted.producers.borrow(), log_end);
+    // A repair that only leaves gaps has put the lost markers into them.
+    let recorded = hosted.tier.recorded.get();
+    if recorded.gaps_below.is_some() && !recorded.is_truncated && !is_unclean(shard, hosted) {
+        open.clear();
+    }
     list_as_aborted(&mut head, &open);
     archive.swap(hosted.id, stored, writer, head).await?;
     let _route = shard.routes.enter(Traffic::Fetch, Scope::Partition(hosted.id)).await;
@@ -172,7 +178,7 @@ async fn lead(
         false => hosted.log.latest_epoch().unwrap_or_default(),
     };
     if open.is_empty() && shard.node.is_in_cluster() {
-        hosted.tier.forget_truncation(&hosted.log).await?;
+        hosted.tier.forget_repair(&hosted.log).await?;
         hosted.tier.compared_in.set(Some(epoch));
         if !hosted.is_closing() {
             shard.take_role(hosted);
@@ -187,7 +193,7 @@ async fn lead(
             epoch.max(hosted.log.latest_epoch().unwrap_or(epoch)),
         )
         .await?;
-        hosted.tier.forget_truncation(&hosted.log).await
+        hosted.tier.forget_repair(&hosted.log).await
     };
     shard.reopen(hosted, work).await?;
     shard.membership.changed.notify();

@@ -55,6 +55,28 @@ async fn check_objects(
     Ok(())
 }
 
+/// Evicts the local log up to the end of the gaps that `weir repair` has left, as far as the bucket
+/// has those offsets, so that consumers get the records from there.
+pub(super) async fn evict_gaps(
+    archive: &Archive,
+    hosted: &HostedPartition,
+    head: &Head,
+) -> Result<(), Failure> {
+    let Some(gaps_below) = hosted.tier.recorded.get().gaps_below else { return Ok(()) };
+    let (log, end) = (&hosted.log, gaps_below.min(head.end));
+    let has_records = !head.entries.is_empty() && !head.is_closed && head.start <= log.log_start();
+    let agrees = head.end <= log.log_end() && log.epoch_of(head.end.plus(-1)) == head.last_epoch();
+    if !has_records || !agrees || end <= log.log_start() {
+        return Ok(());
+    }
+    match check_objects(archive, hosted, head, end).await {
+        Ok(()) => Ok(hosted.evict(end).await?),
+        // The local log has the only copy of some records.
+        Err(Failure::Mismatch(_)) => Ok(()),
+        Err(failure) => Err(failure),
+    }
+}
+
 /// Deletes the local segments of a leader or a follower that the bucket has and that are due for
 /// eviction. It always reads the head object (the partition's manifest) first, so nothing is
 /// deleted while the store is unavailable. Returns false if segments are due that the bucket does

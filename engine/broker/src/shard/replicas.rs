@@ -121,7 +121,7 @@ impl Shard {
         producers: ProducerState,
         recorded: Recorded,
     ) {
-        let role = if recorded.is_truncated { Role::Follower } else { self.node.first_role() };
+        let role = if recorded.was_repaired() { Role::Follower } else { self.node.first_role() };
         let start = recorded.start.unwrap_or(log.log_start());
         if start < log.log_start() && !recorded.is_start_missing {
             self.node.remote.identity.on_evicted_log();

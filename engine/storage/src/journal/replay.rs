@@ -8,7 +8,9 @@
 use crate::StorageError;
 use crate::directory::quarantine::{self, Quarantined};
 use crate::journal::frame::{Entry, EntryKind, FRAME_BYTES_MAX, Frame, LogPosition};
-use crate::journal::known::{Carried, JOURNAL_FILES, JournalStart, KnownJournal, KnownJournals};
+use crate::journal::known::{
+    Carried, JOURNAL_FILES, JournalStart, KnownJournal, KnownJournals, journal_path,
+};
 use crate::log::left_tails::KeptSlab;
 use crate::log::source::Source;
 use model::limits::DISK_BLOCK_BYTES;
@@ -19,6 +21,9 @@ use runtime::{fs, random};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+
+/// This byte fills an unreadable block, which must not pass for an unused one.
+const UNREADABLE: u8 = 0xff;
 
 /// Journaled bytes that belong in a segment, which may not have them yet.
 #[derive(Clone)]
@@ -52,6 +57,8 @@ pub struct PartitionNotes {
     /// Set if a journal may have lost acknowledged bytes of the partition, which then stays
     /// offline.
     pub corruption: Option<StorageError>,
+    /// Set if journaled batches are corrupt. The partition opens only if its segment has them.
+    pub corrupt_append: Option<StorageError>,
     /// Whether a clean shutdown closed the log.
     pub was_closed: bool,
 }
@@ -147,8 +154,8 @@ impl PartitionNotes {
                 Ok(bytes) => {
                     self.appends.push(JournaledAppend { at: entry.at, end: entry.end, bytes });
                 }
-                // The segment may have the other batches. Recovery fails if it does not.
                 Err(bytes) => {
+                    self.corrupt_append = Some(data_lost());
                     self.appends.extend(intact_batches(entry, &bytes));
                     self.missed_below = self.missed_below.max(Some(entry.end));
                 }
@@ -394,7 +401,8 @@ fn doubtful_frame(scan: &Scan, bytes: &[u8], older: Option<usize>) -> Option<Ran
     let used = rest.iter().rposition(|byte| *byte != 0)? + 1;
     let has_field = |at: usize| rest.get(at..at + 8) == bytes.get(start + at..start + at + 8);
     let end = scan.end + used.next_multiple_of(DISK_BLOCK_BYTES).min(rest.len());
-    (older.is_none() || has_field(0) || has_field(8)).then_some(scan.end..end)
+    let is_unreadable = rest.starts_with(&[UNREADABLE; DISK_BLOCK_BYTES]);
+    (older.is_none() || is_unreadable || has_field(0) || has_field(8)).then_some(scan.end..end)
 }
 
 /// Reads every journal under `data_dir`.
@@ -456,10 +464,10 @@ pub async fn replay_within(
         if let Some(start) = drop_unfinished(&mut files, committed) {
             replay.shards.insert(shard, start);
         }
-        if let Some((path, newest, _)) = files.last()
+        if let Some((_, newest, _)) = files.last()
             && newest.is_continued()
         {
-            replay.lost.get_or_insert(missing(path));
+            replay.lost.get_or_insert(missing(&journal_path(data_dir, shard, newest.sequence + 1)));
         }
         replay_shard(&files, &mut replay.partitions).await?;
         if let Some((path, Scan { doubtful: Some(at), .. }, _)) = files.last() {
@@ -495,7 +503,7 @@ async fn read_files(
     bytes_max: u64,
     replay: &mut Replay,
 ) -> Result<Vec<FoundFile>, StorageError> {
-    let mut files = Vec::new();
+    let (mut files, mut truncated) = (Vec::new(), Vec::new());
     for file in 0..JOURNAL_FILES {
         let path = dir.join(format!("{shard}.{file}"));
         if !names.contains(&format!("{shard}.{file}")) {
@@ -509,12 +517,18 @@ async fn read_files(
         if counts && (bytes.len() as u64) < scan.file_bytes {
             let what = "the journal file is truncated, and acknowledged records may be lost";
             let (path, position) = (path.clone(), bytes.len() as u64);
-            replay.lost.get_or_insert(StorageError::Corrupt { path, position, what });
+            truncated.push((scan.sequence, StorageError::Corrupt { path, position, what }));
         }
         files.push((path, scan, (replay.bytes <= bytes_max).then_some(bytes)));
     }
     files.retain(|(_, scan, _)| !scan.frames.is_empty());
     files.sort_by_key(|(_, scan, _)| scan.sequence);
+    let replaces_older =
+        |(_, scan, _): &&FoundFile| scan.has_done_mark() && scan.corrupt.is_empty();
+    let needed = files.iter().rfind(replaces_older).map_or(0, |(_, scan, _)| scan.sequence);
+    if let Some((_, error)) = truncated.into_iter().find(|(sequence, _)| *sequence >= needed) {
+        replay.lost.get_or_insert(error);
+    }
     Ok(files)
 }
 
@@ -569,6 +583,7 @@ fn missing(path: &Path) -> StorageError {
     }
 }
 
+/// Reads a journal file. A file without a readable block is an error.
 async fn read_whole(path: &Path) -> Result<SharedBytes, StorageError> {
     let options = OpenOptions { direct: true, ..OpenOptions::default() };
     let file = File::open(path, options).map_err(|error| StorageError::of(path, "open", &error))?;
@@ -579,8 +594,15 @@ async fn read_whole(path: &Path) -> Result<SharedBytes, StorageError> {
     let synced = file.sync(true).await;
     synced.map_err(|error| StorageError::of(path, "fdatasync", &error))?;
     let (read, writer) = file.read_at(ChunkWriter::to_fill(len.max(1)), 0, len).await;
-    read.map_err(|error| StorageError::of(path, "read", &error))?;
-    Ok(writer.share(0..writer.filled().min(len)))
+    let Err(error) = read else { return Ok(writer.share(0..writer.filled().min(len))) };
+    if fs::is_unreadable(&error) {
+        let mut source = Source { filler: UNREADABLE, ..Source::open(path, true)? };
+        let bytes = source.read(0..len as u32).await?;
+        if bytes.iter().any(|byte| *byte != UNREADABLE) {
+            return Ok(SharedBytes::copy_of(&bytes));
+        }
+    }
+    Err(StorageError::of(path, "read", &error))
 }
 
 /// The bytes of a journal file. They are read from disk again if they were dropped to save memory.

@@ -81,11 +81,8 @@ impl Log {
             Stored::Corrupt if bases.is_empty() && notes.durable() == Offset::ZERO => {
                 let what =
                     "the log start offset is unknown and cannot be recovered from the records";
-                return Err(StorageError::Corrupt {
-                    path: dir.join(START_FILE),
-                    position: 0,
-                    what,
-                });
+                let path = dir.join(START_FILE);
+                return Err(StorageError::Corrupt { path, position: 0, what });
             }
             _ => None,
         };
@@ -331,7 +328,8 @@ async fn recover_active(
     let Walked { end, log_end, rest_is_empty } = found;
     if log_end < notes.durable() {
         let what = "an acknowledged batch is missing or unreadable; the data after it was kept";
-        return Err(StorageError::Corrupt { path, position: u64::from(end), what });
+        let in_segment = StorageError::Corrupt { path, position: u64::from(end), what };
+        return Err(notes.corrupt_append.clone().unwrap_or(in_segment));
     }
     recovered.found_bytes = u64::from(end.saturating_sub(from.position));
     let moved = end != from.position;

@@ -14,7 +14,7 @@ use std::rc::Rc;
 /// Bytes of a segment, with their position.
 pub(crate) type Window = (u32, SharedBytes);
 
-/// A segment file, and bytes from elsewhere that belong in it. Unreadable blocks read as zeroes.
+/// A segment file, and bytes from elsewhere that belong in it.
 #[derive(Default)]
 pub(crate) struct Source {
     pub(crate) path: PathBuf,
@@ -26,6 +26,8 @@ pub(crate) struct Source {
     /// The result of the last read.
     pub(crate) window: Option<Window>,
     pub(crate) bytes_read: usize,
+    /// The byte that stands for a missing or unreadable one.
+    pub(crate) filler: u8,
     /// Whether a read has failed.
     pub(crate) has_failed: bool,
     /// The directory whose pool has the buffers, in a running broker.
@@ -114,7 +116,7 @@ impl Source {
                 pieces.extend(self.read_file(at, DISK_BLOCK_BYTES).await?.map(|block| (at, block)));
             }
         }
-        let mut bytes = vec![0; len];
+        let mut bytes = vec![self.filler; len];
         for (at, piece) in pieces.iter().chain(&self.patches) {
             let piece = piece.get(from.saturating_sub(*at) as usize..).unwrap_or_default();
             let target = bytes.get_mut(at.saturating_sub(from) as usize..).unwrap_or_default();

@@ -4,10 +4,10 @@
 //! one. The outcome comes from the producer snapshot or from the remains of the marker. If neither
 //! has it, the transaction is aborted, so that no consumer ever gets an aborted record.
 
+use crate::log::aborted_spans::AbortedSpan;
 use crate::log::scanner::Scanner;
 use model::record_batch::stored_prefix;
 use model::{BatchBuilder, LeaderEpoch, Marker, Offset, Producer, ProducerId, RecordBatch};
-use partition::Producers;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -23,13 +23,25 @@ pub(super) enum Remains {
     Unknown,
 }
 
+/// What a producer snapshot knows about transactions. All that it does not list have committed.
+pub struct KnownTransactions {
+    /// The snapshot covers the offsets below this one.
+    pub end: Offset,
+    /// The aborted transactions.
+    pub aborted: Vec<AbortedSpan>,
+    /// The first offset of each transaction that is open at `end`.
+    pub open: BTreeMap<ProducerId, Offset>,
+}
+
+/// Decodes a producer snapshot, unless it is corrupt or lacks the outcome of a transaction.
+pub type ReadSnapshot = fn(&[u8]) -> Option<KnownTransactions>;
+
 /// The transactions of a log up to the batch that was last passed.
 #[derive(Default)]
 pub(super) struct Transactions {
     /// The latest epoch of each transactional producer, and the start of its open transaction.
     producers: BTreeMap<ProducerId, (i16, Option<Offset>)>,
-    /// The producer snapshot with its end offset, if it has the outcome of each transaction.
-    pub(super) snapshot: Option<(Producers, Offset)>,
+    pub(super) snapshot: Option<KnownTransactions>,
     /// The offsets of the transactions that were aborted because their outcome is lost.
     pub(super) guessed: Vec<Range<Offset>>,
 }
@@ -67,20 +79,18 @@ impl Transactions {
             let epoch = self.producers.get(&id).map_or(0, |(epoch, _)| *epoch);
             Marker { producer: Producer { id, epoch }, commit, coordinator_epoch: 0 }
         };
+        let aborted = self.snapshot.iter().flat_map(|known| &known.aborted);
         let aborted =
-            self.snapshot.iter().flat_map(|(known, _)| known.aborted(lost.start, lost.end));
-        let aborted = Vec::from_iter(aborted);
+            Vec::from_iter(aborted.filter(|one| one.first < lost.end && one.last >= lost.start));
         for one in aborted.iter().filter(|one| lost.contains(&one.last)) {
             markers.entry(one.last).or_insert(marker(one.producer, false));
         }
         for (id, first) in self.producers.iter().filter_map(|(id, (_, open))| Some((*id, (*open)?)))
         {
-            let known = self.snapshot.as_ref().filter(|(_, end)| first < *end);
-            let is_this = |one: partition::ProducerDescription| {
-                one.producer.id == id && one.open_since.is_some_and(|since| since <= first)
-            };
-            let open_until =
-                known.filter(|(known, _)| known.iter().any(is_this)).map(|(_, end)| *end);
+            let known = self.snapshot.as_ref().filter(|known| first < known.end);
+            let open =
+                known.filter(|known| known.open.get(&id).is_some_and(|since| *since <= first));
+            let open_until = open.map(|known| known.end);
             let is_settled = aborted.iter().any(|one| one.producer == id && one.first <= first)
                 || open_until.is_some_and(|end| end >= lost.end);
             // The marker must precede the producer's later transactions, whose places are known.

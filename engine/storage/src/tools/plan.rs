@@ -8,9 +8,8 @@ use crate::log::segment::LogSegment;
 use crate::log::side_files::{self, PRODUCERS_FILE};
 use crate::log::source::Window;
 use crate::log::verifier::Head;
-use crate::tools::gap::{MARKER_BYTES, Remains, Transactions};
+use crate::tools::gap::{MARKER_BYTES, ReadSnapshot, Remains, Transactions};
 use model::{BatchFilter, Offset, RecordBatch};
-use partition::Producers;
 use runtime::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -71,14 +70,17 @@ pub(super) struct Plan {
 
 impl Plan {
     /// Reads every batch of the partition in `dir`.
-    pub(super) async fn of(dir: &Path, notes: &PartitionNotes) -> Result<Self, StorageError> {
+    pub(super) async fn of(
+        dir: &Path,
+        notes: &PartitionNotes,
+        read_snapshot: ReadSnapshot,
+    ) -> Result<Self, StorageError> {
         let log = Examination::of(dir, notes).await?;
         let mut plan = Self { dir: dir.to_owned(), notes: log.notes.clone(), ..Self::default() };
         plan.is_missing = fs::list(dir).is_err();
         plan.corrupt_files.extend(side_files::corrupt(dir).await.iter().map(|name| dir.join(name)));
         let snapshot = fs::read(&dir.join(PRODUCERS_FILE)).await.unwrap_or_default();
-        plan.transactions.snapshot =
-            Producers::decode(&snapshot).filter(|(known, _)| known.uncertain_range().is_none());
+        plan.transactions.snapshot = read_snapshot(&snapshot);
         for number in 0..log.segments.len() {
             let (mut scan, mut edits) = (log.scan(number).await?, Vec::new());
             while let Some(piece) = scan.next().await? {
@@ -184,6 +186,12 @@ impl Plan {
     pub(super) fn corruptions(&self) -> impl Iterator<Item = (&SegmentPlan, &Edit)> {
         self.edits()
             .filter(|(_, edit)| ![Defect::Deleted, Defect::Undecodable].contains(&edit.defect))
+    }
+
+    /// The offset after the last records that become a gap.
+    pub(super) fn end_of_gaps(&self) -> Option<Offset> {
+        let is_gap = |edit: &&Edit| edit.defect != Defect::Header && !edit.with.is_empty();
+        self.corruptions().map(|(_, edit)| edit).filter(is_gap).map(|edit| edit.offsets.end).max()
     }
 
     pub(super) fn is_corrupt(&self) -> bool {

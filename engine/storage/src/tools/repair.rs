@@ -10,6 +10,7 @@ use crate::directory::superblock::Superblock;
 use crate::journal::replay::{PartitionNotes, Replay, replay_known};
 use crate::log::left_tails::LeftTails;
 use crate::log::side_files::REMOTE_FILE;
+pub use crate::tools::gap::{KnownTransactions, ReadSnapshot};
 use crate::tools::plan::{Defect, Plan, SKIPPED_OFFSETS};
 use crate::tools::rewrite::{self, Chosen};
 use model::{Offset, TopicPartition};
@@ -21,6 +22,8 @@ use std::path::{Path, PathBuf};
 /// The name of an empty marker file in the directory of a truncated log. The next broker start
 /// removes it, after a tiered partition has restored the records that the bucket has.
 pub const TRUNCATED_FILE: &str = "truncated";
+/// A similar marker for a log in which a repair has left gaps. It holds the offset after the last one.
+pub const GAPS_FILE: &str = "gaps";
 
 /// What a repair changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +48,8 @@ pub struct Repair<'a> {
     pub print: &'a dyn Fn(&str),
     /// Whether a log directory's tail cache belongs to another user, and so was not read.
     pub is_hidden: &'a dyn Fn(&Path, &LeftTails) -> bool,
+    /// Supplies the outcome of transactions whose markers are lost.
+    pub read_snapshot: ReadSnapshot,
 }
 
 macro_rules! say {
@@ -126,7 +131,8 @@ impl Repair<'_> {
         let (mut plans, mut segments, mut bytes) = (Vec::new(), 0, 0);
         for id in &dir.partitions {
             let notes = PartitionNotes { kept: left.of(*id), ..replay.notes_of(*id) };
-            let plan = Plan::of(&dir.path.join("partitions").join(id.to_string()), &notes).await?;
+            let path = dir.path.join("partitions").join(id.to_string());
+            let plan = Plan::of(&path, &notes, self.read_snapshot).await?;
             segments += plan.segments.iter().filter(|segment| segment.end > 0).count();
             bytes += plan.intact_bytes;
             plans.push((*id, plan));
@@ -172,6 +178,11 @@ impl Repair<'_> {
         for (id, one) in &chosen {
             if self.mode == Mode::Truncate {
                 notes::put(&[&one.0.dir], TRUNCATED_FILE, "").await?;
+            }
+            if let Some(end) = one.0.end_of_gaps() {
+                let earlier = notes::noted(&[&one.0.dir], GAPS_FILE).await.ok().flatten();
+                let end = end.0.max(earlier.and_then(|text| text.parse().ok()).unwrap_or(0));
+                notes::put(&[&one.0.dir], GAPS_FILE, &end.to_string()).await?;
             }
             let kept = rewrite::rewrite_partition(dir.path, *id, one).await?;
             self.report_change(&name_of(catalog, *id), &one.0, &kept);

@@ -81,7 +81,7 @@ fn replayed_with(known: &KnownJournals, files: &[(u64, &[u8])]) -> Replay {
 
 fn durable(found: &Replay) -> (i64, bool) {
     let notes = found.partitions.get(&PARTITION).cloned().unwrap_or_default();
-    (notes.durable().0, notes.corruption.is_some())
+    (notes.durable().0, notes.corruption.or(notes.corrupt_append).is_some())
 }
 
 #[test]

@@ -682,9 +682,12 @@ fn corrupt_durable_data_is_refused_and_a_torn_tail_is_truncated() {
         log.log_end()
     });
     disk.kill();
-    // The bytes are only in the journal so far, so the error names the journal.
-    let journal = Path::new("/d/journal/0.1");
-    disk.flip_bit(journal, 9000, 3);
+    // The last batch is only in the journal so far, so the error names the journal.
+    let (journal, newest) = (Path::new("/d/journal/0.1"), batch(&mut Random::new(19)));
+    let find = |path| disk.copy_of(path).bytes().windows(40).position(|it| it == &newest[21..61]);
+    assert_eq!(find(&segment), None);
+    let at = find(journal).unwrap() as u64;
+    disk.flip_bit(journal, at, 3);
     for _ in 0..2 {
         simulate(&disk, async {
             let (home, found) = start(&TailCache::new(0)).await;
@@ -693,7 +696,7 @@ fn corrupt_durable_data_is_refused_and_a_torn_tail_is_truncated() {
         });
         disk.kill();
     }
-    disk.flip_bit(journal, 9000, 3);
+    disk.flip_bit(journal, at, 3);
     simulate(&disk, async {
         let (home, found) = start(&TailCache::new(0)).await;
         let log = reopened(&home, &found).await.unwrap();

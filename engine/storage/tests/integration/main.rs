@@ -7,6 +7,7 @@ mod journal;
 mod loaders;
 mod log;
 mod preallocation;
+mod repair;
 mod retention;
 mod scrub;
 mod space;

@@ -547,8 +547,13 @@ impl Life {
         self.check_logs(&node, true).await;
         self.change_topics(&node).await;
         self.check_logs(&node, false).await;
-        let check =
-            Repair { mode: Mode::Check, only: &[], print: &|_| (), is_hidden: &|_, _| false };
+        let check = Repair {
+            mode: Mode::Check,
+            only: &[],
+            print: &|_| (),
+            is_hidden: &|_, _| false,
+            read_snapshot: |_| None,
+        };
         if let Err(error) = check.run(&self.dirs()).await {
             assert!(matches!(error, StorageError::Io { .. }), "{error}");
         }

@@ -315,7 +315,8 @@ impl Life {
                     );
                     machine.outcome.borrow_mut().reported += 1;
                     journal.carry(id, notes.carried(id));
-                    machine.expected[number].borrow_mut().lost |= notes.corruption.is_some();
+                    machine.expected[number].borrow_mut().lost |=
+                        notes.corruption.or(notes.corrupt_append).is_some();
                     logs.push(None);
                 }
                 Err(error) => return Err(error),

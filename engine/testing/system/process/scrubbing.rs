@@ -86,6 +86,26 @@ fn repair(dir: &Path, flags: &[&str]) -> (Option<i32>, String) {
 
 #[test]
 #[ignore = "slow: cargo xtask check"]
+fn repair_removes_only_the_batch_that_the_scrubber_reports() {
+    let mut broker = TieredBroker::start(|_| OFTEN.to_owned());
+    broker.create("t", "segment.bytes=8192").unwrap();
+    broker.write(20);
+    flip_record(&broker);
+    eventually("the finding", || health(&broker.process.address).0 == Some(1));
+    broker.process.stop();
+    let (code, output) = repair(broker.dir.path(), &["--execute"]);
+    assert!(code == Some(0) && output.contains("offsets 40 to 49 are lost"), "{output}");
+    assert!(output.contains("the next offset is 200"), "{output}");
+    broker.restart(|_| OFTEN.to_owned());
+    eventually("the finding is gone", || health(&broker.process.address).0 == Some(0));
+    let kept = broker.written.iter().enumerate().filter(|(offset, _)| !(40..50).contains(offset));
+    let kept = Vec::from_iter(kept.map(|(_, record)| str::from_utf8(&record.1).unwrap()));
+    let consumed = text(&broker.process.address, "consume t --from-beginning -n 190", "");
+    assert_eq!(Vec::from_iter(consumed.lines()), kept);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
 fn repair_ignores_corruption_in_deleted_records() {
     let mut broker = TieredBroker::start(|_| String::new());
     broker.create("t", "").unwrap();

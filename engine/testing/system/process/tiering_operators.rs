@@ -274,3 +274,28 @@ fn log_truncated_by_repair_continues_at_the_end_offset_of_its_uploaded_records()
     await_upload(&mut broker, 150);
     broker.assert_reads_from(0);
 }
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn records_that_a_repair_has_removed_are_served_from_the_bucket() {
+    for (lost, flag) in [(0, "--execute"), (30, "--execute"), (90, "--execute"), (0, "--truncate")]
+    {
+        let mut broker = source("weir.remote.upload.interval.ms=100");
+        let home = &broker.dir.path().to_owned();
+        assert_eq!(broker.alter("local.retention.bytes=-2"), Ok(()));
+        broker.write(10);
+        await_upload(&mut broker, 99);
+        broker.process.stop();
+        let is_segment = |path: &PathBuf| path.ends_with(format!("{lost:020}.log"));
+        std::fs::remove_file(files(&home.join("data")).into_iter().find(is_segment).unwrap())
+            .unwrap();
+        let (code, out, error) = weir(&format!("repair {}/data {flag}", home.display()));
+        assert_eq!(code, 0, "{out}{error}");
+        broker.restart(|home| settings(home, ""));
+        eventually("a leader", || broker.list_offset(LATEST).error_code == 0);
+        broker.assert_reads_from(0);
+        broker.write(10);
+        await_upload(&mut broker, 150);
+        broker.assert_reads_from(0);
+    }
+}

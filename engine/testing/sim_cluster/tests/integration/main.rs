@@ -22,5 +22,5 @@ mod first_seeds {
         )*};
     }
 
-    first_seeds!(run: 2, run_replicated: 2, run_quorum: 1, run_tiered: 1, run_bucket: 1);
+    first_seeds!(run: 2, run_replicated: 2, run_quorum: 1, run_tiered: 1, run_bucket: 1, run_damage: 4);
 }

@@ -2,6 +2,7 @@
 
 use crate::clients::leaders::{Leaders, address_of};
 use crate::shared::{Phase, Shared};
+use broker::read_snapshot;
 use broker::server::{self, HostResources};
 use config::Config;
 use runtime::random::Random;
@@ -173,7 +174,9 @@ impl Nodes {
         async move {
             let mode = if execute { Mode::Execute } else { Mode::Check };
             let print = &|line: &str| println!("{line}");
-            Repair { mode, only: &[], print, is_hidden: &|_, _| false }.run(&dirs).await
+            Repair { mode, only: &[], print, is_hidden: &|_, _| false, read_snapshot }
+                .run(&dirs)
+                .await
         }
     }
 

@@ -9,7 +9,7 @@ use super::nodes::{Nodes, SESSION_MS};
 use super::workload::{self, Served, TOPICS, Written};
 use crate::shared::Outcome;
 use model::RecordBatch;
-use runtime::simulated::{Disk, SavedFile};
+use runtime::simulated::{self, Disk, SavedFile, Verb};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -18,6 +18,7 @@ use storage::directory::catalog::Catalog;
 
 /// Within this time a node starts, and the scrubber reads everything.
 const SETTLE_MS: u64 = 2000;
+const EIO: i32 = 5;
 
 struct Run {
     case: Case,
@@ -139,6 +140,16 @@ impl Run {
         if moment != Moment::Running {
             if fault == Fault::Unreadable && self.nodes.random.one_in(2) {
                 self.nodes.all[self.victim].log_dirs = "/a,/new";
+                if self.case.target == Target::Journal {
+                    let (verb, path, times) = (Verb::List, "/a/journal".to_owned(), u64::MAX);
+                    self.disk.add_fault(simulated::Fault {
+                        verb,
+                        path,
+                        after: 0,
+                        times,
+                        errno: EIO,
+                    });
+                }
             }
             self.nodes.start(self.victim);
         }
@@ -256,6 +267,13 @@ impl Run {
             self.restart(self.victim);
             self.nodes.pass(SETTLE_MS);
         }
+        // A real disk never has more in use than its capacity.
+        let mut capacity = 0;
+        while self.disk.is_full_for(1) {
+            capacity += 4096;
+            self.disk.set_capacity(Some(capacity));
+        }
+        self.disk.set_capacity(Some(capacity - 4096));
         assert!(self.nodes.health().is_err(), "health is green with a full disk");
         self.disk.set_capacity(None);
         if !self.nodes.is_running(self.victim) {
@@ -285,6 +303,7 @@ impl Run {
     fn restore_disk(&mut self) {
         let Damage { path, block, .. } = &self.damage;
         self.nodes.stop(self.victim);
+        self.disk.clear_faults();
         match self.case.fault {
             Fault::Unmounted => self.nodes.all[self.victim].log_dirs = "/a,/b",
             // A rescue copy of the disk has zeroes in place of the unreadable block.

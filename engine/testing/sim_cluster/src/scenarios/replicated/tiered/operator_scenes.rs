@@ -203,6 +203,8 @@ fn cluster_that_still_has_a_topic_stops_a_cloned_cluster_from_purging_its_object
     let (store, retention) =
         (FakeStore::new(), [("weir.remote.deleted.topic.retention.ms", "8000")]);
     let mut first = Stage::new(0, 1, store.clone(), &retention).with_topic(1);
+    // The clone recognizes the store only once the store has the topic.
+    first.pass(1_500);
     let mut clone = Stage::new(8, 1, store, &retention).with_topic(1);
     clone.pass(1_500);
     first.write_and_upload(6);

@@ -1,0 +1,189 @@
+//! Tests that a repair keeps every intact batch after several faults, and that recovery reports the
+//! records that it cannot vouch for.
+
+use crate::space::{append, batch, flush_all, partition, simulate, start};
+use model::record_batch::stored_prefix;
+use model::{BatchBuilder, BrokerId, Compression, LeaderEpoch, LogSettings, Offset, RecordBatch};
+use runtime::random::Random;
+use runtime::simulated::{Disk, Simulation};
+use runtime::{Io, Runtime};
+use std::path::{Path, PathBuf};
+use storage::directory::data_dir::DataDir;
+use storage::tools::inspect::inspect;
+use storage::tools::repair::{Mode, Repair};
+use storage::{Log, StorageError};
+
+const SETTINGS: LogSettings = LogSettings { segment_bytes: 40_000, segment_ms: i64::MAX };
+
+async fn repair(mode: Mode) -> bool {
+    let repair = Repair {
+        mode,
+        only: &[],
+        print: &|line| println!("{line}"),
+        is_hidden: &|_, _| false,
+        read_snapshot: |_| None,
+    };
+    repair.run(&["/d".into()]).await.unwrap()
+}
+
+fn segments(disk: &Disk) -> Vec<PathBuf> {
+    let all = disk.files().into_iter().map(|(path, _)| path);
+    all.filter(|path| path.starts_with("/d/partitions") && path.extension() == Some("log".as_ref()))
+        .collect()
+}
+
+fn batches(mut bytes: &[u8]) -> Vec<Vec<u8>> {
+    let mut all = Vec::new();
+    while let Ok((batch, rest)) = RecordBatch::split_first(bytes) {
+        all.push(batch.bytes().to_vec());
+        bytes = rest;
+    }
+    all
+}
+
+/// Writes and closes a log, and returns its end offset. With `embeds`, each value is itself a valid
+/// batch with a later offset.
+async fn write_log(random: &mut Random, with_journal: bool, embeds: bool) -> Offset {
+    let dir = DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap();
+    let (home, _) = start(with_journal).await;
+    let log = Log::create(&home, partition(0), SETTINGS).unwrap();
+    home.sync_names().await.unwrap();
+    if let Some(journal) = home.journal() {
+        journal.begin().await.unwrap();
+    }
+    for _ in 0..60 {
+        let mut builder = BatchBuilder::default();
+        builder.begin(1);
+        for _ in 0..=random.below(4) {
+            let mut value = batch(&vec![2; random.below(1500) as usize]);
+            let inner = RecordBatch::split_first(&value).unwrap().0;
+            let prefix = stored_prefix(inner, log.log_end().plus(6), LeaderEpoch(1));
+            value[..16].copy_from_slice(&prefix);
+            builder.push(1, None, Some(&value[if embeds { 0 } else { 20 }..]), &[]);
+        }
+        append(&log, builder.finish(Compression::None));
+        flush_all(&log, true).await;
+    }
+    log.close().await.unwrap();
+    if let Some(journal) = home.journal() {
+        journal.close().await.unwrap();
+    }
+    dir.close_clean().await.unwrap();
+    log.log_end()
+}
+
+/// The batches with records that recovery and reads return, and the log end offset.
+async fn read_log() -> Result<(Vec<Vec<u8>>, Offset), StorageError> {
+    let (home, found) = start(true).await;
+    let (log, _) = Log::open(&home, partition(0), SETTINGS, &found.notes_of(partition(0))).await?;
+    let (mut all, mut next) = (Vec::new(), Offset::ZERO);
+    while next < log.log_end() {
+        let mut out = Vec::new();
+        log.read_disk(next, 1 << 20, log.log_end(), &mut out).await?;
+        for bytes in out.iter().flat_map(|piece| batches(piece)) {
+            let batch = RecordBatch::split_first(&bytes).unwrap().0;
+            next = batch.last_offset().plus(1);
+            all.extend((batch.record_count() > 0).then(|| bytes.clone()));
+        }
+    }
+    Ok((all, next))
+}
+
+#[test]
+fn repair_keeps_every_intact_batch_after_several_faults_and_a_power_cut() {
+    for seed in 0..60 {
+        let (disk, mut random, embeds) = (Disk::default(), Random::new(seed), seed % 3 == 0);
+        let end = simulate(&disk, write_log(&mut random, true, embeds));
+        let (mut written, mut intact) = (Vec::new(), Vec::new());
+        for path in segments(&disk) {
+            let before = disk.copy_of(&path).bytes();
+            let all = batches(&before);
+            let starts = Vec::from_iter((0..all.len()).map(|n| all[..n].concat().len()));
+            // A batch in a value is recognized only by the intact batches that follow it.
+            let count = if embeds { all.len() / 2 } else { all.len() };
+            for _ in 0..random.below(if embeds { 2 } else { 4 }).min(count as u64) {
+                let at = starts[random.below(count as u64) as usize] as u64;
+                let (byte, bit) = (at + random.below(80), random.below(8) as u8);
+                match random.below(if embeds { 4 } else { 7 }) {
+                    _ if disk.byte_at(&path, byte).is_none() => {}
+                    0..3 => disk.flip_bit(&path, byte, bit),
+                    3 => disk.scribble(&path, at, &[0xff; 40]),
+                    4 => disk.scribble(&path, at / 4096 * 4096, &[0; 4096]),
+                    5 => disk.truncate(&path, byte),
+                    _ => disk.lose(&path),
+                }
+            }
+            let after = disk.copy_of(&path).bytes();
+            let is_intact =
+                |(batch, at): &(&Vec<u8>, usize)| after.get(*at..at + batch.len()) == Some(batch);
+            intact.extend(all.iter().zip(starts).filter(is_intact).map(|(batch, _)| batch.clone()));
+            written.extend(all);
+            if !after.is_empty() {
+                let defects = simulate(&disk, inspect(&path, false)).unwrap().defects;
+                assert_eq!(defects.is_empty(), before == after, "seed {seed}: {defects:?}");
+            }
+        }
+        assert_eq!(simulate(&disk, repair(Mode::Check)), intact != written, "seed {seed}");
+        let interrupted = Simulation::new(disk.clone(), seed).stopping_at(40 + random.below(250));
+        let _ = Runtime::new(Io::Simulated(interrupted)).unwrap().block_on(repair(Mode::Execute));
+        disk.power_cut(seed);
+        assert!(!simulate(&disk, repair(Mode::Execute)) && !simulate(&disk, repair(Mode::Check)));
+        let (served, next) = simulate(&disk, read_log()).unwrap();
+        assert_eq!(next, end, "seed {seed}");
+        assert!(intact.iter().all(|batch| served.contains(batch)), "seed {seed}: a batch is lost");
+        assert!(served.iter().all(|batch| written.contains(batch)), "seed {seed}: a batch is new");
+    }
+}
+
+#[test]
+fn corruption_in_a_closed_log_without_a_journal_is_no_torn_write() {
+    let disk = Disk::default();
+    let end = simulate(&disk, write_log(&mut Random::new(1), false, false));
+    disk.flip_bit(&segments(&disk).pop().unwrap(), 100, 0);
+    let opened = simulate(&disk, async {
+        let notes = storage::PartitionNotes { was_closed: true, ..Default::default() };
+        Log::open(&start(false).await.0, partition(0), SETTINGS, &notes).await.map(drop)
+    });
+    assert!(matches!(opened, Err(StorageError::Corrupt { .. })));
+    assert!(!simulate(&disk, repair(Mode::Execute)));
+    let (served, next) = simulate(&disk, read_log()).unwrap();
+    assert_eq!((served.len(), next), (59, end));
+}
+
+/// A disk that crashed right after it acknowledged this many batches that bypass the journal.
+fn crashed_after(count: usize) -> Disk {
+    let disk = Disk::default();
+    simulate(&disk, async {
+        let (home, _) = start(true).await;
+        let log = Log::create(&home, partition(0), LogSettings::default()).unwrap();
+        home.journal().unwrap().begin().await.unwrap();
+        for _ in 0..count {
+            append(&log, &batch(&[7; 70_000]));
+            flush_all(&log, true).await;
+        }
+    });
+    disk.kill();
+    disk
+}
+
+/// Seed 960064514 of the node simulation found this loss.
+#[test]
+fn segment_that_is_lost_right_after_its_first_fsync_is_reported() {
+    let disk = crashed_after(1);
+    disk.lose(&segments(&disk)[0]);
+    assert!(matches!(simulate(&disk, read_log()), Err(StorageError::Corrupt { .. })));
+}
+
+#[test]
+fn invalid_end_of_a_segment_is_quarantined_and_ends_the_claim_of_a_clean_shutdown() {
+    let (disk, note) = (crashed_after(2), Path::new("/d/stopped-in-epoch"));
+    simulate(&disk, runtime::fs::replace(note, b"7")).unwrap();
+    disk.flip_bit(&segments(&disk)[0], 100_000, 0);
+    let doubtful = batches(&disk.copy_of(&segments(&disk)[0]).bytes()).remove(1);
+    assert_eq!(simulate(&disk, read_log()).unwrap().1, Offset(1));
+    disk.power_cut(1);
+    let (copy, _) =
+        disk.files().into_iter().find(|(path, _)| path.starts_with("/d/quarantine")).unwrap();
+    assert!(disk.copy_of(&copy).bytes().starts_with(&doubtful));
+    assert!(disk.byte_at(note, 0).is_none());
+}
