@@ -5,7 +5,9 @@ use crate::shard::shard::Shard;
 use client::{ClientError, ErrorKind};
 use client::{Connection, within};
 use metadata::image::NO_LEADER;
-use model::{BrokerId, ErrorCode, Offset, TopicId, TopicName, TopicPartition, TopicRef};
+use model::{
+    BrokerId, ErrorCode, Offset, RecordBatch, TopicId, TopicName, TopicPartition, TopicRef,
+};
 use runtime::buffer::SharedBytes;
 use runtime::clock;
 use std::collections::BTreeSet;
@@ -244,13 +246,52 @@ pub(crate) async fn fetch(
     from: Offset,
 ) -> Result<Vec<u8>, ErrorCode> {
     let mut connection = connect(shard, broker).await.map_err(|_| ErrorCode::BrokerNotAvailable)?;
+    fetch_on(&mut connection, id, from).await
+}
+
+/// Reads a leader's committed local records from `next` on, and advances `next` past them.
+///
+/// # Errors
+/// The leader does not serve the records at `next`.
+pub(crate) async fn read_all(
+    shard: &Shard,
+    leader: BrokerId,
+    id: TopicPartition,
+    next: &mut Offset,
+) -> Result<(), ErrorCode> {
+    next.0 = next.0.max(list_offset(shard, leader, id, (ANY_REPLICA, EARLIEST_LOCAL)).await?);
+    // A new leader does not report its high watermark yet.
+    let end = high_watermark_of(shard, leader, id).await.unwrap_or(i64::MAX);
+    let mut connection = connect(shard, leader).await.map_err(|_| ErrorCode::BrokerNotAvailable)?;
+    let mut before = None;
+    while next.0 < end && before.replace(*next) != Some(*next) {
+        let batches = match fetch_on(&mut connection, id, *next).await {
+            Err(ErrorCode::OffsetNotAvailable) => break,
+            fetched => fetched?,
+        };
+        let mut rest = &batches[..];
+        while let Ok((batch, behind)) = RecordBatch::split_first(rest) {
+            if !batch.crc_matches() {
+                return Err(ErrorCode::CorruptMessage);
+            }
+            (*next, rest) = (batch.last_offset().plus(1).max(*next), behind);
+        }
+    }
+    Ok(())
+}
+
+async fn fetch_on(
+    connection: &mut Connection,
+    id: TopicPartition,
+    from: Offset,
+) -> Result<Vec<u8>, ErrorCode> {
     let (version, mut frame) = (fetch::BY_ID, Vec::new());
     connection.begin(&mut frame, ApiKey::Fetch, version);
     let request = FetchPosition { partition: id.partition.0, offset: from.0 };
     let part =
         FetchPartition::of_consumer(TopicRef::Id(id.topic_id), request, FETCH_LIMITS.max_bytes);
     fetch::put_partitions_request(&mut frame, version, FETCH_LIMITS, None, [part].into_iter());
-    let response = exchange(&mut connection, frame).await?;
+    let response = exchange(connection, frame).await?;
     let malformed = |_| ErrorCode::UnknownServerError;
     let (_, body) = read_response_header(&response, ApiKey::Fetch, version).map_err(malformed)?;
     let mut result = (ErrorCode::UnknownServerError, Vec::new());

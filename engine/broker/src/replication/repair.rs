@@ -2,10 +2,10 @@
 //!
 //! The rest of the partition stays available, unless its producer state depends on those batches
 //! (`in_doubt`). Such a replica neither leads nor follows. If no repair succeeds in time, it is
-//! replicated from scratch, or it leads with what it has and rereads aborted transactions after the
+//! replicated from scratch, or it serves with what it has and rereads aborted transactions after the
 //! repair.
 //!
-//! If no replica's batches fit (after compaction, or if a file lost its end), the replica is
+//! If no replica's batches fit (after compaction, or if a file is unreadable), the replica is
 //! reported as lost and stops fetching. With a large enough ISR it is later replicated from
 //! scratch; otherwise it returns as soon as another replica leads.
 
@@ -93,6 +93,8 @@ async fn repair_or_fall_back(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, is
         let lost = placed().filter(|placed| placed.directory_on(me) == Some(LOST));
         if let (Err(why), Some(placed)) = (&repaired, lost)
             && is_served_by(shard, hosted, placed.leader).await
+            && resync::check_leader(shard, id).await.is_ok()
+            && !hosted.is_closing()
             && directories::is_redundant(&shard.image(), id, me)
         {
             resync::recreate_if_safe(shard, id, &format!("the repair failed: {why}")).await;
@@ -123,20 +125,33 @@ async fn repair_or_fall_back(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, is
             }
         }
         Err(_) if placed().is_some_and(|placed| placed.leader == me) => {
-            hosted.producers.in_doubt.set(false);
-            retake_role(shard, hosted);
+            serve_as_it_is(shard, hosted)
         }
         Err(why) => {
             // The replica is discarded only if the leader can serve the offset or reports it as out
             // of range. Otherwise the leader may need this replica's records.
             let from = hosted.log.corrupt_from().await.ok().flatten();
             let leader = placed().map_or(me, |placed| placed.leader);
-            let fetched = peers::fetch(shard, leader, id, from.unwrap_or_default()).await;
-            if matches!(fetched, Ok(_) | Err(ErrorCode::OffsetOutOfRange)) && !hosted.is_closing() {
-                resync::recreate_if_safe(shard, id, &format!("the log is corrupt: {why}")).await;
+            let checked = match peers::fetch(shard, leader, id, from.unwrap_or_default()).await {
+                Ok(_) | Err(ErrorCode::OffsetOutOfRange) => resync::check_leader(shard, id).await,
+                Err(error) => Err(error),
+            };
+            match checked {
+                _ if hosted.is_closing() => {}
+                Ok(()) => {
+                    resync::recreate_if_safe(shard, id, &format!("the log is corrupt: {why}")).await
+                }
+                // The leader is corrupt too, and new records still need their replicas.
+                Err(ErrorCode::KafkaStorageError) => serve_as_it_is(shard, hosted),
+                Err(_) => {}
             }
         }
     }
+}
+
+fn serve_as_it_is(shard: &Rc<Shard>, hosted: &HostedPartition) {
+    hosted.producers.in_doubt.set(false);
+    retake_role(shard, hosted);
 }
 
 /// Whether another broker serves records from the first corrupt offset of this replica.

@@ -3,13 +3,14 @@
 //! This is needed after a disk replacement, after irreparable corruption, or when the leader has
 //! lost more than the follower can truncate.
 
+use crate::cluster::peers;
 use crate::error::BrokerError;
 use crate::observe::partition_log::partition_name;
 use crate::replication::checkpoint;
 use crate::shard::shard::Shard;
 use config::logging::{error, warning};
 use metadata::image::MetadataImage;
-use model::{BrokerId, LeaderEpoch, Offset, TopicPartition};
+use model::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use runtime::{clock, timer};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -37,7 +38,9 @@ pub(crate) async fn run(shard: Rc<Shard>) {
                         partition = partition_name(&shard.image(), id)
                     );
                     try_to_recreate(&shard, id).await;
-                } else if is_lost(&refusal.error) {
+                } else if is_lost(&refusal.error)
+                    && (refusal.is_missing() || check_leader(&shard, id).await.is_ok())
+                {
                     recreate_if_safe(&shard, id, "the log could not be opened").await;
                 }
             }
@@ -54,6 +57,37 @@ pub(crate) async fn run(shard: Rc<Shard>) {
         let is_new = || (!Arc::ptr_eq(&image, &shard.image())).then_some(());
         let again_at = clock::now() + RETRY_INTERVAL;
         timer::before(Some(again_at), shard.membership.changed.until(is_new)).await;
+    }
+}
+
+/// Reads the leader's whole log before a corrupt replica is discarded, because that replica may
+/// have the last intact copy of other records.
+///
+/// # Errors
+/// The partition has no other leader, or the leader cannot serve a record.
+pub(crate) async fn check_leader(shard: &Shard, id: TopicPartition) -> Result<(), ErrorCode> {
+    let leader =
+        independent_leader(shard, &shard.image(), id).ok_or(ErrorCode::LeaderNotAvailable)?;
+    let failures = &shard.membership.unreadable_on_leader;
+    let failed = failures.borrow_mut().remove(&id).filter(|(broker, _)| *broker == leader);
+    let mut next = failed.map_or(Offset::ZERO, |(_, offset)| offset);
+    match peers::read_all(shard, leader, id, &mut next).await {
+        _ if peers::remote_leader(shard, id) != Some(leader) => Err(ErrorCode::LeaderNotAvailable),
+        // Replication itself needs no ACL on the topic.
+        Ok(()) | Err(ErrorCode::TopicAuthorizationFailed) => Ok(()),
+        Err(error) => {
+            failures.borrow_mut().insert(id, (leader, next));
+            if failed != Some((leader, next)) {
+                warning!(
+                    "Kept a corrupt replica, because the leader cannot serve all records either.",
+                    partition = partition_name(&shard.image(), id),
+                    leader = leader,
+                    offset = next,
+                    error = error.name()
+                );
+            }
+            Err(error)
+        }
     }
 }
 

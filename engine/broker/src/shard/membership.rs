@@ -40,6 +40,8 @@ pub(crate) struct Membership {
     pub(crate) watched: RefCell<BTreeSet<TopicPartition>>,
     /// The replicas that were deleted for a resync, and whose recreation must be retried.
     pub(crate) pending_recreation: RefCell<BTreeSet<TopicPartition>>,
+    /// For a corrupt replica, the leader and the offset at which the check of its log last failed.
+    pub(crate) unreadable_on_leader: RefCell<BTreeMap<TopicPartition, (BrokerId, Offset)>>,
     /// Set when a replica goes offline, steps down or changes `needs_resync`, or when a disk fills
     /// up. The directory reporter clears it and scans all replicas.
     pub(crate) needs_directory_scan: Cell<bool>,

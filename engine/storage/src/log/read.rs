@@ -245,9 +245,14 @@ impl Log {
     }
 
     /// The offset at which reading can continue after an unreadable batch at or after `offset`: the
-    /// next index entry or segment. It is always above `offset`, and skips at most one index
-    /// interval too much.
+    /// next intact batch, index entry or segment. It is always above `offset`, and skips at most one
+    /// index interval too much.
     pub async fn offset_after_corruption(&self, offset: Offset) -> Offset {
+        if let Ok(Some(corrupt)) = self.corrupt_offsets().await
+            && corrupt.contains(&offset)
+        {
+            return corrupt.end;
+        }
         let _reading = Reading::begin(self).await;
         let index = self.state.borrow().segment_of(offset);
         let is_loaded = self.load_index(index).await.is_ok();

@@ -2,7 +2,8 @@
 //!
 //! No record is discarded, and no batch moves. The other replica's batches are accepted only if
 //! they fit: they have the expected offsets and the locally known leader epochs, and they end where
-//! the next local batch starts.
+//! the next local batch starts. A sealed segment grows to take the batches of its lost end, or of a
+//! lost successor.
 
 use crate::StorageError;
 use crate::log::log::{Log, block_floor, open_file};
@@ -165,34 +166,38 @@ impl Log {
         };
         let mut scanner = self.scanner(corrupt.segment, corrupt.offset).await;
         let mut source = self.source(corrupt.segment, &mut scanner)?;
-        if room == 0 || (source.end as usize) < corrupt.position as usize + room {
+        let is_sealed = corrupt.segment < self.state.borrow().written.segment;
+        let may_grow = is_sealed && !has_gaps && corrupt.end == ends_at && source.file.is_some();
+        if !may_grow && (room == 0 || (source.end as usize) < corrupt.position as usize + room) {
             // The file is missing, or its end.
             return Ok(Refilled::Mismatch);
         }
+        let len_max = if may_grow { (i32::MAX as u32 - corrupt.position) as usize } else { room };
         let here = corrupt.position..corrupt.position + room.min(batches.len() + 8) as u32;
         let here = source.read(here).await?;
         if source.has_failed {
             // A write to a part of an unreadable block would fail, and take the directory offline.
             return Ok(Refilled::Mismatch);
         }
+        let here_from = |len: usize| here.get(len..).unwrap_or_default();
         let (mut len, mut due) = (0, corrupt.offset);
         while let Ok((batch, rest)) = RecordBatch::split_first(&batches[len..]) {
             let is_whole =
-                RecordBatch::split_first(&here[len..]).is_ok_and(|(own, _)| own.crc_matches());
+                RecordBatch::split_first(here_from(len)).is_ok_and(|(own, _)| own.crc_matches());
             if has_gaps && len > 0 && is_whole {
                 // The local batch here is intact, so the replicas were compacted differently.
                 return Ok(Refilled::Mismatch);
             }
             len += batch.bytes().len();
             let belongs = self.belongs_at(batch, due, has_gaps) && batch.crc_matches();
-            if !belongs || len > room || !(due..ends_at).contains(&batch.last_offset()) {
+            if !belongs || len > len_max || !(due..ends_at).contains(&batch.last_offset()) {
                 return Ok(Refilled::Mismatch);
             }
             due = batch.last_offset().plus(1);
             let next = due.0.to_be_bytes();
             let goes_on =
-                here[len..].starts_with(rest.get(..8).filter(|_| has_gaps).unwrap_or(&next));
-            if goes_on || len == room && due == ends_at {
+                here_from(len).starts_with(rest.get(..8).filter(|_| has_gaps).unwrap_or(&next));
+            if goes_on || len >= room && due == ends_at {
                 return Ok(Refilled::Bytes(len));
             }
         }
@@ -204,7 +209,8 @@ impl Log {
     /// read, which the next append would write again. Returns false if a slab cannot be evicted
     /// yet.
     fn refill_memory(&self, corrupt: CorruptBatch, bytes: &[u8]) -> bool {
-        let end = corrupt.position + bytes.len() as u32;
+        let end = self.state.borrow().segments[corrupt.segment].end;
+        let end = end.min(corrupt.position + bytes.len() as u32);
         while self.state.borrow().segments[corrupt.segment].cached_from() < end {
             let Some(slab) = self.evict_oldest_slab() else { return false };
             self.home().cache.retire(slab);
@@ -231,6 +237,14 @@ impl Log {
         // than its batches.
         let file = open_file(&path, false, false)?;
         write_next((&file, &path), &mut corrupt.position.into(), bytes).await?;
-        file.sync(true).await.map_err(|error| StorageError::of(&path, "fdatasync", &error))
+        file.sync(true).await.map_err(|error| StorageError::of(&path, "fdatasync", &error))?;
+        let end = corrupt.position + bytes.len() as u32;
+        let segment = &mut self.state.borrow_mut().segments[corrupt.segment];
+        if end > segment.end {
+            (segment.end, segment.boundary, segment.allocated) = (end, end, end.into());
+            (segment.index, segment.corrupt_at, segment.max_timestamp) = (None, None, None);
+            segment.close_files();
+        }
+        Ok(())
     }
 }

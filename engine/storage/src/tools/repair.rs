@@ -335,6 +335,14 @@ impl Repair<'_> {
                 _ => say!(self, "{name}: {path}: corrupt at byte {at}: {text} are lost"),
             }
         }
+        if plan.end_of_gaps().is_some()
+            && fs::list(&plan.dir).is_ok_and(|names| names.iter().any(|name| name == REMOTE_FILE))
+        {
+            say!(
+                self,
+                "  the partition is tiered; after the repair, the bucket supplies the records that it has"
+            );
+        }
         for offsets in &plan.transactions.guessed {
             let text = offsets_text(offsets);
             say!(self, "  the outcome of a transaction within {text} is lost; --execute aborts it");

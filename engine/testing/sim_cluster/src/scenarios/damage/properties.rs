@@ -38,11 +38,7 @@ struct Run {
 pub fn run_damage(seed: u64) -> Outcome {
     let case = Case::of(seed);
     println!("seed {seed}: {case:?}");
-    let log_dirs = if case.fault == Fault::Unmounted { "/a,/b" } else { "/a" };
-    let mut nodes = Nodes::new(seed, case.nodes, log_dirs);
-    let victim = nodes.random.below(case.nodes as u64) as usize;
-    let disk = nodes.all[victim].disk.clone();
-    let mut run = Run { case, nodes, victim, disk, written: Vec::new(), damage: Damage::default() };
+    let mut run = Run::new(seed, case);
     let older = run.fill();
     run.inflict(&older);
     run.nodes.pass(SETTLE_MS);
@@ -57,6 +53,14 @@ pub fn run_damage(seed: u64) -> Outcome {
 }
 
 impl Run {
+    fn new(seed: u64, case: Case) -> Self {
+        let log_dirs = if case.fault == Fault::Unmounted { "/a,/b" } else { "/a" };
+        let mut nodes = Nodes::new(seed, case.nodes, log_dirs);
+        let victim = nodes.random.below(case.nodes as u64) as usize;
+        let disk = nodes.all[victim].disk.clone();
+        Self { case, nodes, victim, disk, written: Vec::new(), damage: Damage::default() }
+    }
+
     /// Writes records in two leader epochs. Returns the victim's files from between the two.
     fn fill(&mut self) -> BTreeMap<PathBuf, SavedFile> {
         (0..self.nodes.all.len()).for_each(|node| self.nodes.start(node));
@@ -162,25 +166,28 @@ impl Run {
         }
     }
 
-    fn hit_a_file(&mut self, older: &BTreeMap<PathBuf, SavedFile>) {
-        let Case { target, fault, moment, nodes } = self.case;
+    fn dir_of(&self, name: &str) -> PathBuf {
         let catalog = Catalog::decode(&content(&self.disk, Path::new("/a/catalog.0")));
         let topics = catalog.expect("the catalog is intact").topics;
-        let dir_of = |name: &str| {
-            let topic = topics.iter().find(|topic| &*topic.name == name).expect("it was created");
-            PathBuf::from(format!("/a/partitions/{}-0", topic.id))
-        };
+        let topic = topics.iter().find(|topic| &*topic.name == name).expect("it was created");
+        PathBuf::from(format!("/a/partitions/{}-0", topic.id))
+    }
+
+    fn hit_a_file(&mut self, older: &BTreeMap<PathBuf, SavedFile>) {
+        let Case { target, fault, moment, nodes } = self.case;
         let is_segment = |path: &Path| path.extension().is_some_and(|end| end == "log");
         let mut files = self.files();
         files.retain(|path, file| match target {
             _ if file.bytes().iter().all(|byte| *byte == 0) => false,
             Target::FirstSegment(topic)
             | Target::AnySegment(topic)
-            | Target::LastSegment(topic) => is_segment(path) && path.starts_with(dir_of(topic)),
+            | Target::LastSegment(topic) => {
+                is_segment(path) && path.starts_with(self.dir_of(topic))
+            }
             Target::PartitionFile => path.starts_with("/a/partitions") && !is_segment(path),
             Target::Journal => path.starts_with("/a/journal"),
             Target::DirectoryFile => path.parent() == Some(Path::new("/a")),
-            Target::Metadata if nodes == 1 => path.starts_with(dir_of("plain")),
+            Target::Metadata if nodes == 1 => path.starts_with(self.dir_of("plain")),
             Target::Metadata => path.starts_with("/metadata"),
         });
         let (mut paths, random) = (Vec::from_iter(files.keys()), &mut self.nodes.random);
@@ -191,7 +198,7 @@ impl Run {
                     Damage::inflict((&self.disk, path), Fault::Deletion, (&none, None), random);
                 self.damage.batches.extend(lost.batches);
             }
-            return self.disk.lose(&dir_of("plain"));
+            return self.disk.lose(&self.dir_of("plain"));
         }
         let last = self.written.last().expect("records were written").value;
         let near = (moment == Moment::Crash && !random.one_in(3)).then_some(last);
@@ -397,5 +404,63 @@ impl Run {
                 );
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Stops all three nodes, and applies a fault to the segments of one partition on each.
+    fn with_faults_on_all_replicas(seed: u64, fault: fn(usize, &Disk, &[PathBuf])) -> Run {
+        let mut run = Run::new(seed, Case { nodes: 3, ..Case::of(0) });
+        run.fill();
+        run.write(4);
+        run.nodes.pass(SETTLE_MS);
+        (0..3).for_each(|node| run.nodes.stop(node));
+        for node in 0..3 {
+            let disk = run.nodes.all[node].disk.clone();
+            let mut paths = Vec::from_iter(disk.files().into_iter().map(|(path, _)| path));
+            paths.retain(|path| {
+                path.starts_with(run.dir_of("plain")) && path.extension() == Some("log".as_ref())
+            });
+            fault((node + seed as usize) % 3, &disk, &paths);
+            run.nodes.start(node);
+        }
+        run
+    }
+
+    #[test]
+    fn replicas_that_each_lose_other_records_keep_all_of_them() {
+        for seed in 0..3 {
+            with_faults_on_all_replicas(seed, |n, disk, paths| disk.lose(&paths[n]))
+                .check_repaired();
+        }
+        with_faults_on_all_replicas(3, |n, disk, paths| disk.truncate(&paths[n], 5000))
+            .check_repaired();
+    }
+
+    #[test]
+    fn offline_replica_is_kept_while_it_has_the_last_copy_of_a_record() {
+        let mut run =
+            with_faults_on_all_replicas(0, |n, disk, paths| disk.lose(&paths[2 * n.min(1)]));
+        (run.victim, run.disk) = (0, run.nodes.all[0].disk.clone());
+        let dir = run.dir_of("plain");
+        let is_segment =
+            |it: &PathBuf| it.starts_with(&dir) && it.extension() == Some("log".as_ref());
+        let files = |run: &Run| Vec::from_iter(run.files().into_keys().filter(is_segment));
+        let before = files(&run);
+        run.nodes.pass(25_000);
+        assert_eq!(files(&run), before);
+        assert!(run.nodes.health().is_err());
+    }
+
+    #[test]
+    fn batch_that_is_corrupt_on_all_replicas_leaves_them_in_the_isr() {
+        let mut run =
+            with_faults_on_all_replicas(0, |_, disk, paths| disk.flip_bit(&paths[0], 100, 0));
+        run.nodes.pass(25_000);
+        let failed = run.nodes.health().unwrap_err();
+        assert!(failed.ends_with("failed checks: corrupt-records"), "{failed}");
     }
 }

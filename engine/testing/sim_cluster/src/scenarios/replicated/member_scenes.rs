@@ -524,6 +524,7 @@ fn read_from_first(run: &mut Run, from: i64) -> ErrorCode {
 #[test]
 fn unrepairable_replica_is_replicated_from_scratch() {
     let (mut run, before) = with_truncated_segment();
+    run.members[0].disk.make_unreadable(&first_file(), 0);
     assert_eq!(read_from_first(&mut run, 4), ErrorCode::KafkaStorageError);
     run.wait("another leader", |run| run.model().leader_of(WIDE, 0) != Some(BrokerId(1)));
     run.wait_until_stable(Duration::from_millis(600));
@@ -538,6 +539,7 @@ fn unrepairable_replica_is_replicated_from_scratch() {
 #[test]
 fn unrepairable_replica_needed_for_min_isr_only_resigns_leadership() {
     let (mut run, _) = with_truncated_segment();
+    run.members[0].disk.make_unreadable(&first_file(), 0);
     run.world.kill(run.members[2].machine);
     assert_eq!(read_from_first(&mut run, 4), ErrorCode::KafkaStorageError);
     run.wait("another leader", |run| run.model().leader_of(WIDE, 0) == Some(BrokerId(2)));
