@@ -1,21 +1,21 @@
 //! Divides the partitions that a shard follows from one leader between two fetchers: the direct one,
-//! and one whose responses may travel through the bucket. Each has its own connection, so quiet and
-//! internal topics never wait for the store.
+//! and one whose responses may travel through the bucket. Each has its own connection, so other
+//! topics never wait for the store.
 //!
 //! A partition belongs to exactly one of them, and only its owner hands it over, between two
 //! responses. It starts with the direct fetcher.
 
 use super::limits::Limits;
-use model::{TopicId, TopicPartition};
+use model::TopicPartition;
 use runtime::clock::Nanos;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// A topic's records earn it credit: the time in which the least worthwhile rate sends as many
-/// bytes. Time uses the credit up, so a topic below that rate has none left at its next record.
-/// These are the intervals of credit with which it enters and leaves the bucket fetcher, and the
-/// most that it keeps.
+/// All topics with the setting share one download, so their records earn credit together: the time in
+/// which the least worthwhile rate sends as many bytes. Time uses the credit up. These are the
+/// intervals of credit with which partitions enter and leave the bucket fetcher, and the most that is
+/// kept.
 const CREDIT_TO_ENTER: u32 = 16;
 const CREDIT_TO_STAY: u32 = 4;
 const CREDIT_MAX: u32 = 80;
@@ -28,8 +28,8 @@ struct Shared {
     partitions: RefCell<BTreeSet<TopicPartition>>,
     /// The partitions that the direct fetcher and the bucket fetcher must add to their sessions.
     arrivals: [RefCell<Vec<TopicPartition>>; 2],
-    /// When the credit of each topic is used up.
-    topics: RefCell<BTreeMap<TopicId, Nanos>>,
+    /// When the credit is used up.
+    credit_until: Cell<Nanos>,
     has_fetcher: Cell<bool>,
     /// After the bucket fetcher has ended, no other starts before this time.
     closed_until: Cell<Nanos>,
@@ -62,22 +62,13 @@ impl BucketLane {
     }
 
     /// Counts fetched records, and returns whether their partition should use the bucket.
-    pub(crate) fn on_records(
-        &self,
-        topic: TopicId,
-        bytes: usize,
-        now: Nanos,
-        limits: Limits,
-    ) -> bool {
-        let mut topics = self.shared.topics.borrow_mut();
-        if !topics.contains_key(&topic) {
-            topics.retain(|_, until| now < *until);
-        }
-        let (until, most) = (topics.entry(topic).or_default(), CREDIT_MAX * limits.interval);
+    pub(crate) fn on_records(&self, bytes: usize, now: Nanos, limits: Limits) -> bool {
+        let (until, most) = (self.shared.credit_until.get(), CREDIT_MAX * limits.interval);
         let earned =
             (bytes as f64 / limits.download_bytes_min().max(1) as f64).min(CREDIT_MAX.into());
-        *until = (now.max(*until) + limits.interval.mul_f64(earned)).min(now + most);
-        *until >= now + CREDIT_TO_ENTER * limits.interval && now >= self.shared.closed_until.get()
+        let until = (now.max(until) + limits.interval.mul_f64(earned)).min(now + most);
+        self.shared.credit_until.set(until);
+        until >= now + CREDIT_TO_ENTER * limits.interval && now >= self.shared.closed_until.get()
     }
 
     /// Gives a partition to the other fetcher. Returns the bucket fetcher's view if it must be
@@ -92,7 +83,7 @@ impl BucketLane {
         must_start.then(|| Self { shared: Rc::clone(&self.shared), is_bucket: true })
     }
 
-    /// The partitions that the bucket fetcher should give back, because their topic is quiet or
+    /// The partitions that the bucket fetcher should give back, because the traffic is low or
     /// `may_stay` says no. It does not look on every call.
     pub(crate) fn review(
         &self,
@@ -104,18 +95,13 @@ impl BucketLane {
             return Vec::new();
         }
         self.shared.next_review.set(now + CREDIT_TO_STAY / 2 * limits.interval);
-        let topics = self.shared.topics.borrow();
-        let is_busy = |id: &TopicPartition| {
-            topics
-                .get(&id.topic_id)
-                .is_some_and(|until| *until > now + CREDIT_TO_STAY * limits.interval)
-        };
+        let is_busy = self.shared.credit_until.get() > now + CREDIT_TO_STAY * limits.interval;
         self.shared
             .partitions
             .borrow()
             .iter()
             .copied()
-            .filter(|id| !is_busy(id) || !may_stay(*id))
+            .filter(|id| !is_busy || !may_stay(*id))
             .collect()
     }
 
@@ -139,16 +125,16 @@ impl BucketLane {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::PartitionIndex;
+    use model::{PartitionIndex, TopicId};
     use std::time::Duration;
 
     #[test]
-    fn only_a_busy_topic_uses_the_bucket_and_each_partition_has_one_owner() {
+    fn only_enough_traffic_uses_the_bucket_and_each_partition_has_one_owner() {
         let time = Duration::from_nanos(10);
         let limits = Limits { interval: time, upload: time, round_trip: time, bytes_min: 4_000 };
         let (direct, topic_id) = (BucketLane::default(), TopicId([1; 16]));
         let id = TopicPartition { topic_id, partition: PartitionIndex(0) };
-        let is_busy = |at, bytes| direct.on_records(topic_id, bytes, Nanos(at), limits);
+        let is_busy = |at, bytes| direct.on_records(bytes, Nanos(at), limits);
         assert!((0..50).all(|turn| !is_busy(turn * 160, 1_500)), "just below the least rate");
         assert_eq!([is_busy(8_000, 1_500), is_busy(8_001, 200)], [false, true]);
         let bucket = direct.hand_over(id).unwrap();

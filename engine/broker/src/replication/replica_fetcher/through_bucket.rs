@@ -50,8 +50,8 @@ impl ReplicaFetcher {
             && racks().is_some_and(|(theirs, ours)| theirs != ours)
     }
 
-    /// Counts the records of a processed response. It gives the partitions of busy topics to the
-    /// bucket fetcher, and leaves every error to the direct one.
+    /// Counts the records of a processed response. With enough traffic, it gives their partitions to
+    /// the bucket fetcher, and leaves every error to the direct one.
     pub(super) fn divide_partitions(&mut self, got: &[Fetched<'_>], path: Path) {
         let (shard, image) = (Rc::clone(&self.shard), self.shard.image());
         let is_weir = || {
@@ -67,8 +67,7 @@ impl ReplicaFetcher {
                 let total =
                     if path == Path::Bucket { &totals.bucket_bytes } else { &totals.direct_bytes };
                 total.fetch_add(bytes as u64, Relaxed);
-                let is_busy =
-                    self.bucket.on_records(topic_id, bytes, clock::now(), Limits::of(&shard.node));
+                let is_busy = self.bucket.on_records(bytes, clock::now(), Limits::of(&shard.node));
                 must_move |= is_busy
                     && can_use_bucket
                     && !self.bucket.is_bucket()
