@@ -138,16 +138,25 @@ impl ObjectBuilder {
     /// Adds the producer state as of `end` and the footer, under a new name. `aborted` must have
     /// every aborted transaction that overlaps the object.
     pub fn finish(
+        self,
+        Writer { generation, epoch, .. }: Writer,
+        producers: &Producers,
+        aborted: Vec<Aborted>,
+        written_ms: i64,
+    ) -> NewObject {
+        let name = ObjectName { generation, epoch, base: self.base, random: random::seed() };
+        self.finish_as(name, producers, aborted, written_ms)
+    }
+
+    pub(crate) fn finish_as(
         mut self,
-        writer: Writer,
+        name: ObjectName,
         producers: &Producers,
         aborted: Vec<Aborted>,
         written_ms: i64,
     ) -> NewObject {
         self.close_chunk();
         self.close_buffer();
-        let Writer { generation, epoch, .. } = writer;
-        let name = ObjectName { generation, epoch, base: self.base, random: random::seed() };
         let max_timestamp = self.chunks.iter().map(|chunk| chunk.max_timestamp).max().unwrap_or(-1);
         let snapshot = producers.encode(self.end);
         let footer = Footer { chunks: self.chunks, aborted }.encode(name);

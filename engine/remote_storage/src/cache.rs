@@ -1,7 +1,7 @@
 //! A shard's cache of downloaded chunks, within one memory limit for all shards.
 //!
 //! Under pressure, reading ahead stops first, and then downloads queue. A chunk that a reader has
-//! requested is not evicted before it is read, so every download lets a reader advance.
+//! requested is kept until it is read or its reader has left, so that the reader advances.
 
 use crate::{Chunk, Entry, Footer, ObjectName};
 use model::{Offset, TopicPartition};
@@ -24,7 +24,7 @@ use std::time::Duration;
 const CHARGE_MIN: usize = 64 * 1024;
 /// A chunk that no reader uses for this time may be evicted under memory pressure, because its
 /// reader has probably left.
-const UNREAD_GRACE: Duration = Duration::from_secs(2);
+const UNREAD_GRACE: Duration = Duration::from_secs(1);
 /// A chunk that is not used for this time is dropped even without pressure.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// A download that waits for cache memory tries to reserve it at this interval, because other

@@ -29,7 +29,7 @@ const CONCURRENCY: usize = 16;
 pub struct Progress {
     /// The bucket has every transaction of the partition that was committed up to this time.
     pub complete_ms: i64,
-    /// The end of the records in the bucket.
+    /// The end of the records in the bucket, or -1 if the cut does not wait for the partition.
     pub end: i64,
     /// The log end offset.
     pub log_end: i64,
@@ -308,11 +308,18 @@ impl Evidence {
     }
 
     /// The names of the partitions for which the bucket may lack transactions that were committed
-    /// up to the time `cut_ms`.
+    /// up to the time `cut_ms`. In a cluster with transactions, that includes the partitions whose
+    /// uploads are off or delayed, because the cut does not wait for them.
     #[must_use]
-    pub fn incomplete(&self, topics: &CutTopics, cut_ms: i64) -> Vec<String> {
-        let lags =
-            |id: &TopicPartition| self.progress.get(id).is_some_and(|one| one.complete_ms < cut_ms);
+    pub fn incomplete(
+        &self,
+        topics: &CutTopics,
+        cut_ms: i64,
+        has_transactions: bool,
+    ) -> Vec<String> {
+        let is_behind =
+            |one: &Progress| one.complete_ms < cut_ms || has_transactions && one.end < 0;
+        let lags = |id: &TopicPartition| self.progress.get(id).is_some_and(is_behind);
         let lagging = partitions(topics).filter(|(_, id)| lags(id));
         lagging.map(|(name, id)| format!("{name}-{}", id.partition)).collect()
     }
@@ -351,7 +358,7 @@ mod tests {
             Progress { complete_ms: 800, end: 0, log_end: 0, ..Progress::default() },
         );
         assert_eq!(evidence.latest_cut(&topics, 100, 1000), 700);
-        assert_eq!(evidence.incomplete(&topics, 750), ["out-0"]);
+        assert_eq!(evidence.incomplete(&topics, 750, false), ["out-0"]);
         let cut_with = |commits: &[(i64, i64)], evidence: &mut Evidence| {
             let mut history = CommitHistory::default();
             for &(ms, offset) in commits {
@@ -364,5 +371,8 @@ mod tests {
         assert_eq!(cut_with(&[(300, 20), (600, 21)], &mut evidence), 599);
         assert_eq!(cut_with(&[(510, 5), (530, 20), (560, 21)], &mut evidence), 509);
         assert_eq!(cut_with(&[(300, 51)], &mut evidence), 700, "the input never had this offset");
+        evidence.progress.get_mut(&id(1)).unwrap().end = -1;
+        assert_eq!(evidence.incomplete(&topics, 700, true), ["in-0"], "its uploads are delayed");
+        assert_eq!(evidence.incomplete(&topics, 700, false), [""; 0]);
     }
 }

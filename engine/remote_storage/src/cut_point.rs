@@ -217,6 +217,7 @@ impl Archive {
         };
         let mut aborted = self.scan(id, source, copy).await?.aborted;
         let end = out.end();
+        aborted.extend(point.reverted.iter().filter(|one| one.last >= source.base()));
         aborted.retain(|one| one.first < end);
         producers.on_high_watermark(end);
         producers.on_log_start(end);

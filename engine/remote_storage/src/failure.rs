@@ -19,8 +19,9 @@ pub enum Failure {
     Fenced(Fenced),
     /// The state in the bucket is inconsistent with the broker's local state, such as its log.
     Mismatch(String),
-    /// The configured bucket location lacks the identity object that this cluster has recorded, or
-    /// has another one.
+    /// The configured bucket location lacks the identity object that this cluster has recorded, has
+    /// another one, or is from another time than the cluster. All tiering is paused, and the broker
+    /// logs the cause once.
     Foreign(String),
     /// The local log failed.
     Local(String),
@@ -36,6 +37,14 @@ impl Failure {
             Self::Store(error) => error.kind == object_store::ErrorKind::NotFound,
             other => matches!(other, Self::Corrupt(_)),
         }
+    }
+}
+
+/// Turns a missing or corrupt object into `None`, and keeps every other failure.
+pub fn unless_lost<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match result {
+        Err(failure) if failure.is_lost_object() => Ok(None),
+        other => other.map(Some),
     }
 }
 
@@ -70,7 +79,8 @@ impl fmt::Display for Failure {
             }
             Self::Fenced(Fenced::Cloned) => out.write_str(
                 "another process writes to the bucket as this broker; check for a broker with a \
-                 cloned log directory, stop the copy, and restart the original",
+                 cloned log directory, stop the copy, and restart the original. If this log \
+                 directory is from a backup, stop the broker and run `weir remote restore`",
             ),
             Self::Fenced(Fenced::Deleted) => out.write_str("the bucket marks the topic as deleted"),
             Self::Mismatch(why) | Self::Foreign(why) | Self::Local(why) => out.write_str(why),

@@ -1,7 +1,7 @@
 //! A partition's head object: the manifest in the bucket that lists the partition's data objects,
 //! and changes only by compare-and-swap.
 //!
-//! A data object is part of the partition only while the head object lists it. A writer must claim
+//! Brokers read a data object only while the head object lists it. A writer must claim
 //! the head object, by storing its own identity in it, before any other change. That makes every
 //! swap of an earlier writer fail, even one that is still in flight.
 
@@ -9,6 +9,7 @@ use crate::encoding::{Decoder, Encoder};
 use crate::layout::ObjectName;
 use model::{LeaderEpoch, Offset, Retention};
 use partition::Aborted;
+use std::ops::Range;
 
 const MAGIC: &[u8; 8] = b"WEIRHEAD";
 
@@ -67,8 +68,8 @@ pub struct Head {
     /// The last leader that took over this manifest for writing.
     pub writer: Writer,
     /// A counter that increases with each compare-and-swap of this manifest, because a store gives
-    /// equal bytes equal ETags. It starts at the time in milliseconds, so that it also exceeds the
-    /// counter of an earlier manifest that was lost.
+    /// equal bytes equal ETags. It is at least the time in milliseconds, so that it also exceeds
+    /// the counter of a manifest that was lost or replaced by an older one.
     pub sequence: u64,
     /// Whether the topic has been deleted. The manifest object itself is never deleted.
     pub is_closed: bool,
@@ -97,6 +98,12 @@ impl Entry {
     #[must_use]
     pub fn base(&self) -> Offset {
         self.name.base
+    }
+
+    /// The offsets that the object covers.
+    #[must_use]
+    pub fn offsets(&self) -> Range<Offset> {
+        self.base()..self.end
     }
 
     /// The size of the whole object.
@@ -163,16 +170,36 @@ impl Head {
         Ok(())
     }
 
-    /// Whether a data object can be deleted, because no version of this head object (the
-    /// partition's manifest) will list it again. This requires that the swap to this version has
-    /// succeeded, and that its writer has no upload in progress. Objects of later writers are kept,
-    /// because they may be about to be listed.
+    /// Whether no leader will list a data object again. This requires that the swap to this version
+    /// of the head has succeeded, and that its writer has no upload in progress. Objects of later
+    /// writers may be about to be listed.
     #[must_use]
     pub fn is_garbage(&self, name: ObjectName) -> bool {
-        let is_named = self.entry_at(name.base).is_some_and(|entry| entry.name == name);
+        let is_named = self.names(name);
         let is_earlier =
             (name.generation, name.epoch) <= (self.writer.generation, self.writer.epoch);
         !is_named && is_earlier
+    }
+
+    /// Whether each of these offsets is below the log start offset, or in a listed object that is
+    /// present and is no filler. An orphan with only such offsets has no record that the log needs.
+    #[must_use]
+    pub fn supersedes(&self, offsets: &Range<Offset>, is_present: impl Fn(&Entry) -> bool) -> bool {
+        let later = self.entries_from(offsets.start).iter();
+        let mut covering = later.take_while(|entry| entry.base().max(self.start) < offsets.end);
+        offsets.end <= self.end && covering.all(|one| is_present(one) && !one.name.is_filler())
+    }
+
+    /// Whether this head lists the object.
+    #[must_use]
+    pub fn names(&self, name: ObjectName) -> bool {
+        self.entry_at(name.base).is_some_and(|entry| entry.name == name)
+    }
+
+    /// The sequence number of the version that replaces this one.
+    #[must_use]
+    pub fn next_sequence(&self, now_ms: i64) -> u64 {
+        (self.sequence + 1).max(now_ms.unsigned_abs())
     }
 
     /// The listed data object that covers an offset.

@@ -5,12 +5,12 @@
 //! records where it has ended each partition. Without those end offsets, a repair could not tell
 //! the objects that a restore has dropped from those that it has kept.
 
-use crate::Entry;
-use crate::Layout;
+use crate::checkpoint::Checkpoint;
 use crate::cut::Evidence;
 use crate::failure::Failure;
 use crate::objects::Archive;
 use crate::snapshot_slot::read_entries;
+use crate::{Entry, Head, Layout};
 use model::{Offset, TopicPartition};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -33,14 +33,19 @@ pub fn restore_key(layout: &Layout, generation: u32) -> String {
 pub struct Holdings {
     /// The last known offset range of each partition in the bucket.
     pub ranges: Ranges,
+    /// The offsets that a leader has evicted, for each partition whose head lacks some of them.
+    pub evicted: Ranges,
+    /// Whether a broker has found that the store is an older copy.
+    pub is_behind: bool,
+    /// The log start offsets that leaders have added to such a store.
+    pub(crate) starts: BTreeMap<String, i64>,
     /// The offset range of each partition after each restore, with the number of that restore.
     restores: Vec<(u32, Ranges)>,
 }
 
 impl Holdings {
-    /// Reads the partitions' offset ranges that restores and leaders have recorded in the bucket,
-    /// and skips corrupt objects.
-    pub async fn read(archive: &Archive) -> Result<Self, Failure> {
+    /// Reads only the offset ranges that restores have recorded.
+    pub async fn of_restores(archive: &Archive) -> Result<Self, Failure> {
         let mut holdings = Self::default();
         for generation in 1..=archive.generation {
             let key = restore_key(&archive.layout, generation);
@@ -54,10 +59,23 @@ impl Holdings {
             holdings.ranges = lines.into_iter().filter_map(range).collect();
             holdings.restores.push((generation, holdings.ranges.clone()));
         }
+        Ok(holdings)
+    }
+
+    /// Reads the partitions' offset ranges that restores and leaders have recorded in the bucket,
+    /// and skips corrupt objects.
+    pub async fn read(archive: &Archive) -> Result<Self, Failure> {
+        let mut holdings = Self::of_restores(archive).await?;
         for (id, progress) in Evidence::of_progress(archive, archive.generation).await?.progress {
             holdings
                 .ranges
                 .extend(progress.head.map(|(start, end)| (id, Offset(start)..Offset(end))));
+        }
+        let (checkpoint, _) = Checkpoint::read(archive).await?;
+        (holdings.is_behind, holdings.starts) = (checkpoint.expected.is_some(), checkpoint.starts);
+        for (id, (start, end)) in checkpoint.gaps {
+            let evicted = Offset(start.max(0))..Offset(end);
+            holdings.evicted.extend(TopicPartition::parse(&id).map(|id| (id, evicted)));
         }
         Ok(holdings)
     }
@@ -66,7 +84,21 @@ impl Holdings {
     /// with such a range must have a head object (its manifest).
     #[must_use]
     pub fn expected(&self, id: TopicPartition) -> Option<Range<Offset>> {
-        self.ranges.get(&id).filter(|range| !range.is_empty()).cloned()
+        let published = self.ranges.get(&id).filter(|range| !range.is_empty());
+        self.evicted.get(&id).or(published).cloned()
+    }
+
+    /// The partitions that must have a head.
+    pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        let ids = self.ranges.keys().chain(self.evicted.keys()).copied();
+        ids.filter(|id| self.expected(*id).is_some())
+    }
+
+    /// The offsets after a head's end that were recorded as uploaded.
+    #[must_use]
+    pub fn lost_tail(&self, id: TopicPartition, head: &Head) -> Option<Range<Offset>> {
+        let recorded = self.expected(id).filter(|range| range.end > head.end && !head.is_closed)?;
+        Some(head.end.max(recorded.start)..recorded.end)
     }
 
     /// Whether a restore after this data object's upload has dropped it, by ending the partition

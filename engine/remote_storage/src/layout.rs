@@ -5,6 +5,8 @@ use model::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use std::fmt::{self, Write as _};
 
 const HEAD: &str = "head";
+/// The upper 40 bits of the random number in a filler's name. Every release accepts such a name.
+const FILLER_MARK: u64 = 0xf111_e400_0000_0000;
 
 /// The directory of a cluster. A restored cluster continues in the directory of its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +44,17 @@ impl fmt::Display for ObjectName {
 }
 
 impl ObjectName {
+    /// Whether the object is a filler: a repair has written it with empty batches in place of lost
+    /// records. A filler does not supersede an object that has those records.
+    #[must_use]
+    pub fn is_filler(self) -> bool {
+        self.random >> 24 == FILLER_MARK >> 24
+    }
+
+    pub(crate) fn into_filler(self) -> Self {
+        Self { random: FILLER_MARK | self.random >> 40, ..self }
+    }
+
     fn parse(text: &str) -> Option<Self> {
         let mut parts = text.strip_suffix(".data")?.split('-');
         let name = Self {
@@ -165,6 +178,12 @@ impl Layout {
     #[must_use]
     pub fn topic_prefix(&self, topic: TopicId) -> String {
         format!("{}/{topic}/", self.directory)
+    }
+
+    /// The key of the object that describes a topic in its own directory.
+    #[must_use]
+    pub fn description(&self, topic: TopicId) -> String {
+        self.topic_prefix(topic) + "topic"
     }
 
     /// The key prefix of a partition's manifest and data objects.

@@ -5,13 +5,17 @@
 //! verified partition manifests (`Head`), footers and chunks. Never: a local log, or an assertion
 //! on bytes from the store.
 //!
-//! `cut`, `cut_point` and `commit_history` decide which transactions a restore keeps.
+//! `cut`, `cut_point` and `commit_history` decide which transactions a restore keeps. `chain`,
+//! `rebuild` and `salvage` recover a head from its objects, and `checkpoint` detects rollbacks.
 #![forbid(unsafe_code)]
 
 pub mod builder;
 pub mod cache;
+pub mod chain;
+pub mod checkpoint;
 pub mod commit_history;
 mod compaction;
+pub mod concurrent;
 pub mod cut;
 pub mod cut_point;
 mod encoding;
@@ -23,6 +27,7 @@ mod object;
 pub mod objects;
 mod owner;
 pub mod rebuild;
+mod salvage;
 pub mod snapshot_format;
 pub mod snapshot_slot;
 #[cfg(test)]

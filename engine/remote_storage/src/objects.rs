@@ -1,12 +1,15 @@
 //! Reads and writes the objects of one cluster, and verifies everything that it reads.
 
 use crate::failure::Failure;
-use crate::{Chunk, Entry, Fenced, Footer, Head, Identity, Layout, ObjectName, Owner, Writer};
+use crate::{
+    Chunk, Entry, Fenced, Footer, Head, Identity, Layout, ObjectName, Owner, PartitionKey, Writer,
+};
 use model::{Offset, RecordBatch, TopicPartition};
 use object_store::{Bucket, Version};
 use partition::Producers;
 use runtime::buffer::SharedBytes;
 use runtime::{Slice, clock};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// A scan downloads this many chunks with one request.
@@ -35,6 +38,22 @@ pub struct StoredHead {
     pub head: Rc<Head>,
     /// The object's version in the store, which the next compare-and-swap must name.
     pub version: Option<Version>,
+}
+
+/// The size of each data object in a partition's directory.
+pub struct Listing(pub BTreeMap<ObjectName, u64>);
+
+impl Listing {
+    /// Whether the object exists with the size that its entry records.
+    #[must_use]
+    pub fn has(&self, entry: &Entry) -> bool {
+        self.0.get(&entry.name) == Some(&entry.object_bytes())
+    }
+
+    /// The name and the size of each object that the head does not list.
+    pub fn orphans(&self, head: &Head) -> impl Iterator<Item = (ObjectName, u64)> {
+        self.0.iter().map(|(name, size)| (*name, *size)).filter(|(name, _)| !head.names(*name))
+    }
 }
 
 /// Reads the `owner` object, which says which cluster may write, from the bucket directory of a
@@ -97,6 +116,16 @@ impl Archive {
         Ok(StoredHead { head: Rc::new(head), version: Some(version) })
     }
 
+    /// Lists a partition's data objects.
+    pub async fn listing(&self, id: TopicPartition) -> Result<Listing, Failure> {
+        let listed = self.bucket.list(&self.layout.partition_prefix(id)).await?;
+        let objects = listed.iter().filter_map(|object| match self.layout.parse(&object.key)? {
+            (_, PartitionKey::Object(name)) => Some((name, object.bytes)),
+            (_, PartitionKey::Head) => None,
+        });
+        Ok(Listing(objects.collect()))
+    }
+
     /// Replaces the head object (the partition's manifest) `before` with `next` by
     /// compare-and-swap, in the name of `writer`. A leader takes over the manifest with a swap that
     /// changes nothing else. After an error the swap may still take effect, until a later one has
@@ -112,10 +141,7 @@ impl Archive {
             return Err(Failure::Fenced(Fenced::Restored));
         }
         before.head.admits(writer).map_err(Failure::Fenced)?;
-        let sequence = match before.head.sequence {
-            0 => clock::unix_ms().max(1).unsigned_abs(),
-            sequence => sequence + 1,
-        };
+        let sequence = before.head.next_sequence(clock::unix_ms());
         let head = Head { writer, sequence, ..next };
         if !head.is_consistent() {
             return Err(Failure::Local(

@@ -1,58 +1,104 @@
-//! Rebuilds a head object (the partition's manifest in the bucket) from the partition's data
-//! objects, and replaces lost data objects with ones that skip their offsets.
+//! Derives a partition's head (its manifest in the bucket) from its data objects, if the stored head
+//! is lost or lacks records that they have. The check, the repair and the restore all use it.
 
-use crate::builder::{NewObject, ObjectBuilder, header_crc};
-use crate::failure::Failure;
+use crate::builder::header_crc;
+use crate::chain::{Piece, chain, writer_of};
+use crate::concurrent::for_each;
+use crate::failure::{Failure, unless_lost};
+use crate::holdings::Holdings;
 use crate::object::MAGIC;
-use crate::objects::Archive;
+use crate::objects::{Archive, Listing};
 use crate::{Chunk, Entry, Footer, Head, ObjectName, Writer};
-use model::{BatchBuilder, LeaderEpoch, Marker, Offset, Producer, RecordBatch, TopicPartition};
-use partition::{Aborted, Producers};
+use model::{LeaderEpoch, Offset, RecordBatch, TopicPartition};
+use partition::Aborted;
 use runtime::clock;
-use std::cmp::Reverse;
 use std::ops::Range;
-use std::sync::Arc;
 
 /// The search for a footer first reads 64 KiB from the end of an object, and 64 MiB if it finds no
 /// footer there.
 const TAIL_BYTES: [u64; 2] = [64 << 10, 64 << 20];
+const CONCURRENCY: usize = 4;
+/// The writer's token in a rebuilt head. A head with the token 0 may start after objects that were
+/// merely missing, so its start offset is no record of a deletion.
+const REBUILT_TOKEN: u64 = 1;
 
-/// Chooses a contiguous sequence of the `found` data objects for a partition's rebuilt manifest.
-/// Failed uploads and compaction leave several objects with the same offsets. A missing offset
-/// range gets a placeholder entry without bytes.
-#[must_use]
-pub fn chain(mut found: Vec<Entry>) -> Vec<Entry> {
-    let bases: Vec<Offset> = found.iter().map(Entry::base).collect();
-    let last = found.iter().map(|entry| entry.end).max();
-    found.sort_by_key(|entry| {
-        let is_continued = Some(entry.end) == last || bases.contains(&entry.end);
-        let rank = (entry.name.generation, is_continued, entry.name.epoch, entry.end);
-        (entry.base(), Reverse(rank), entry.data_bytes)
-    });
-    let mut chosen: Vec<Entry> = Vec::new();
-    for entry in found {
-        match chosen.last().copied() {
-            Some(last) if entry.base() < last.end => continue,
-            // This object predates a restore, which has dropped the source's objects from here on.
-            Some(last)
-                if entry.base() > last.end && entry.name.generation < last.name.generation =>
-            {
-                continue;
-            }
-            Some(last) if entry.base() > last.end => {
-                let name = ObjectName { base: last.end, ..last.name };
-                chosen.push(Entry { name, end: entry.base(), data_bytes: 0, ..last });
-            }
-            _ => {}
-        }
-        chosen.push(entry);
+/// What the bucket has of one partition.
+pub struct Inventory<'a> {
+    /// The partition.
+    pub id: TopicPartition,
+    /// The stored head, or `Head::absent` if it is missing or corrupt.
+    pub head: &'a Head,
+    /// The data objects, as listed after the head was read.
+    pub listing: &'a Listing,
+    /// The offsets that the bucket records outside the heads.
+    pub holdings: &'a Holdings,
+    /// Whether a leader is uploading, so that objects after the head's end are about to be listed.
+    pub is_uploading: bool,
+}
+
+/// A head that has every record of a partition's objects.
+pub struct Rebuilt {
+    /// The new head. It has an entry without bytes for each piece in `unwritten`.
+    pub head: Head,
+    /// The objects that the stored head does not list.
+    pub attached: Vec<Entry>,
+    /// The offsets that need a new object, because they are lost or are only a part of an object.
+    pub unwritten: Vec<Piece>,
+    /// Whether the stored head is certainly outdated. Otherwise the attached objects may belong to an
+    /// upload that is in progress or was interrupted.
+    pub is_certain: bool,
+}
+
+impl Inventory<'_> {
+    fn is_present(&self, entry: &Entry) -> bool {
+        self.listing.has(entry) && !self.holdings.is_dropped(self.id, entry)
     }
-    chosen
+
+    /// The offsets that the head must cover. Only a recorded log start offset removes any.
+    fn needed(&self) -> Range<Offset> {
+        let Self { id, head, listing, holdings, .. } = self;
+        let mut recorded = holdings.ranges.get(id).map_or(Offset::ZERO, |range| range.start);
+        // A head that was empty can start earlier again, when tiering is enabled a second time.
+        if let Some(first) = head.entries.iter().find(|entry| self.is_present(entry))
+            && holdings.expected(*id).is_none()
+        {
+            recorded = recorded.min(first.base());
+        }
+        let start = match head.writer.token {
+            0 => listing.orphans(head).map(|(name, _)| name.base).fold(head.start, Offset::min),
+            _ => head.start,
+        };
+        let evicted = holdings.evicted.get(id).cloned().unwrap_or_default();
+        let reported = holdings.starts.get(&id.to_string()).copied().map_or(start, Offset);
+        start.max(recorded).max(reported).max(evicted.start)..evicted.end
+    }
+
+    /// Whether an object after the head's end is known to have been part of the log.
+    fn was_listed(&self, name: ObjectName) -> bool {
+        let recorded = self.holdings.expected(self.id).unwrap_or_default().end;
+        let writer = self.head.writer;
+        // A leader claims the head before it uploads.
+        name.base < recorded || (name.generation, name.epoch) > (writer.generation, writer.epoch)
+    }
+
+    /// Whether an object after the head's end belongs to the log. One from before the last claim
+    /// does not, because the new leader may have other records at its offsets.
+    fn continues(&self, name: ObjectName) -> bool {
+        let writer = self.head.writer;
+        let is_current = (name.generation, name.epoch) == (writer.generation, writer.epoch);
+        !self.is_uploading && (is_current || self.was_listed(name))
+    }
+
+    /// Whether the stored head already serves these offsets from intact objects.
+    fn serves(&self, offsets: &Range<Offset>, start: Offset) -> bool {
+        offsets.start.max(start) >= self.head.start
+            && self.head.supersedes(offsets, |entry| self.is_present(entry))
+    }
 }
 
 impl Archive {
     /// Rebuilds the manifest entry of a data object with this name and size from its footer.
-    /// Returns `None` if the footer is corrupt.
+    /// Returns `None` if the footer is corrupt, or the object has been deleted.
     pub async fn entry_of(
         &self,
         id: TopicPartition,
@@ -60,8 +106,9 @@ impl Archive {
         size: u64,
     ) -> Result<Option<Entry>, Failure> {
         let key = self.layout.object(id, name);
-        for length in TAIL_BYTES.map(|length| length.min(size)) {
-            let tail = self.range((&key, name), size - length, length as u32).await?;
+        for length in TAIL_BYTES.map(|length| length.min(size)).into_iter().filter(|_| size > 0) {
+            let tail = self.range((&key, name), size - length, length as u32).await;
+            let Some(tail) = unless_lost(tail)? else { break };
             let mut starts = (0..tail.len()).rev().filter(|at| tail[*at..].starts_with(MAGIC));
             let found = starts.find_map(|at| Some((Footer::decode_of(&tail[at..], name)?, at)));
             let Some((footer, at)) = found else { continue };
@@ -87,161 +134,160 @@ impl Archive {
         Ok(None)
     }
 
-    /// Builds a head object (the partition's manifest) that lists the contiguous data objects in
-    /// `chain`. It reads the last chunk of each object, and all chunks of those in which the leader
-    /// epoch changes.
-    pub async fn head_of(&self, id: TopicPartition, chain: &[Entry]) -> Result<Head, Failure> {
-        let (mut head, mut listed) = (Head::absent(), Vec::<Aborted>::new());
-        head.start_at(chain.first().map_or(Offset::ZERO, Entry::base));
-        for entry in chain {
-            let (mut epochs, mut crc) = (Vec::new(), 0);
-            if entry.data_bytes > 0 {
-                let footer = self.footer(id, entry).await?;
-                // Finds the transactions that a restore or an unclean leader aborted after the
-                // footers of the earlier objects were written.
-                let is_late = |one: &&Aborted| one.first < entry.base() && !listed.contains(one);
-                head.aborted.extend(footer.aborted.iter().filter(is_late));
-                let mut visit = |batch: RecordBatch<'_>| {
-                    let start = batch.base_offset().max(entry.base());
-                    if epochs.last().is_none_or(|(epoch, _)| *epoch != batch.leader_epoch()) {
-                        epochs.push((batch.leader_epoch(), start));
-                    }
-                    crc = header_crc(batch);
-                    true
-                };
-                let last = &footer.chunks[footer.chunks.len() - 1..];
-                let parts = self.covering_chunks(id, entry, last).await?;
-                let batches = || parts.iter().flat_map(|part| Chunk::batches(part));
-                if batches().all(|batch| Some(batch.leader_epoch()) == head.last_epoch()) {
-                    batches().all(&mut visit);
-                } else {
-                    self.scan(id, entry, visit).await?;
-                }
-                listed = footer.aborted;
-            }
-            head.append(*entry, &epochs, crc);
+    /// Returns `None` if the objects add nothing to the stored head. For an intact head that no
+    /// object continues or precedes, it sends no request.
+    pub async fn rebuild(&self, found: &Inventory<'_>) -> Result<Option<Rebuilt>, Failure> {
+        let (&Inventory { id, head, listing, holdings, .. }, needed) = (found, found.needed());
+        let is_continued =
+            listing.orphans(head).any(|(name, _)| name.base >= head.end && found.continues(name));
+        let offsets = needed.start.min(head.start)..needed.end.max(head.end);
+        if head.is_closed || !is_continued && found.serves(&offsets, offsets.start) {
+            return Ok(None);
         }
-        // The writer's epoch fences all leaders before the last one that has uploaded an object.
-        let last = chain.iter().map(|entry| (entry.name.generation, entry.name.epoch)).max();
-        let (generation, epoch) = last.unwrap_or_default();
-        head.writer =
-            Writer { generation, epoch: LeaderEpoch(epoch.0.saturating_sub(1)), token: 0 };
-        Ok(head)
+        let read = async |(name, size): (ObjectName, u64)| self.usable(found, name, size).await;
+        let orphans = for_each(listing.orphans(head), CONCURRENCY, read).await?;
+        let all = orphans.into_iter().flatten().chain(head.entries.iter().copied());
+        let (intact, substitutes): (Vec<Entry>, Vec<Entry>) = all
+            .filter(|entry| !holdings.is_dropped(id, entry))
+            .partition(|entry| listing.has(entry) && !entry.name.is_filler());
+        let pieces = chain(head, intact, &substitutes, needed.clone());
+        let is_orphan = |entry: &Entry| !head.names(entry.name);
+        let mut added = pieces.iter().filter(|piece| {
+            piece.source.as_ref().is_none_or(is_orphan)
+                && !found.serves(&piece.offsets, needed.start)
+        });
+        let names_deleted = head.entries.iter().any(|entry| {
+            holdings.is_dropped(id, entry) || entry.end <= needed.start && !listing.has(entry)
+        });
+        if added.clone().next().is_none() && !names_deleted {
+            return Ok(None);
+        }
+        let is_certain = names_deleted
+            || needed.end > head.end
+            || added.any(|piece| {
+                piece.offsets.start < head.end
+                    || piece.source.is_some_and(|entry| found.was_listed(entry.name))
+            });
+        Ok(Some(Rebuilt {
+            head: self.head_of(id, head, &pieces, needed.start).await?,
+            attached: pieces.iter().filter_map(|piece| piece.source).filter(is_orphan).collect(),
+            unwritten: pieces.into_iter().filter(|piece| piece.whole().is_none()).collect(),
+            is_certain,
+        }))
     }
 
-    /// Builds the replacement of a missing or corrupt object. It has the intact chunks, and empty
-    /// batches for the offsets that are returned with it.
-    pub async fn salvage(
+    /// The entry of an orphan, if it can become part of the log.
+    async fn usable(
+        &self,
+        found: &Inventory<'_>,
+        name: ObjectName,
+        size: u64,
+    ) -> Result<Option<Entry>, Failure> {
+        let Some(entry) = self.entry_of(found.id, name, size).await? else { return Ok(None) };
+        if entry.end > found.head.end && !found.continues(name) {
+            return Ok(None);
+        }
+        // A filler may have replaced this very object because of a corrupt chunk.
+        let same_base = ObjectName { random: 0, ..name }..=ObjectName { random: u64::MAX, ..name };
+        if found.listing.0.range(same_base).any(|(other, _)| other.is_filler()) {
+            return Ok(unless_lost(self.scan(found.id, &entry, |_| true).await)?.map(|_| entry));
+        }
+        Ok(Some(entry))
+    }
+
+    /// Builds the head of these pieces. It reads only the objects that `stored` does not list.
+    async fn head_of(
         &self,
         id: TopicPartition,
-        head: &Head,
-        entry: &Entry,
-    ) -> Result<(NewObject, Vec<Range<Offset>>), Failure> {
-        fn unless_lost<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
-            match result {
-                Err(failure) if failure.is_lost_object() => Ok(None),
-                other => other.map(Some),
+        stored: &Head,
+        pieces: &[Piece],
+        start: Offset,
+    ) -> Result<Head, Failure> {
+        let (mut head, mut listed) = (Head::absent(), Vec::<Aborted>::new());
+        head.start_at(pieces.first().map_or(start, |first| first.offsets.start));
+        for (index, piece @ Piece { offsets, source }) in pieces.iter().enumerate() {
+            let (mut epochs, mut crc) = (stored.epochs.clone(), stored.last_header_crc);
+            if let Some(orphan) = source.filter(|entry| !stored.names(entry.name)) {
+                let footer = self.footer(id, &orphan).await?;
+                // Finds the transactions that a restore or an unclean leader aborted after the
+                // footers of the earlier objects were written.
+                let is_late = |one: &&Aborted| one.first < offsets.start && !listed.contains(one);
+                head.aborted.extend(footer.aborted.iter().filter(is_late));
+                // The caller's verification of the new head finds a corrupt chunk.
+                let read = self.epochs_of(id, (&orphan, &footer), head.last_epoch()).await;
+                (epochs, crc) = unless_lost(read)?.unwrap_or_default();
+                listed = footer.aborted;
             }
+            epochs.retain(|(_, first)| *first < offsets.end);
+            let entry = piece.whole().unwrap_or_else(|| self.placeholder(pieces, index));
+            head.append(entry, &epochs, crc);
         }
-        let listed = self.bucket.list(&self.layout.partition_prefix(id)).await?;
-        let is_whole = |entry: &Entry| {
-            let key = self.layout.object(id, entry.name);
-            listed.iter().any(|one| one.key == key && one.bytes == entry.object_bytes())
-        };
-        let footer_of = async |entry: Option<&Entry>| match entry.filter(|entry| is_whole(entry)) {
-            Some(entry) => unless_lost(self.footer(id, entry).await),
-            None => Ok(None),
-        };
-        let footer = footer_of(Some(entry)).await?;
-        let before = footer_of(head.entry_at(entry.base().plus(-1))).await?;
-        let known = footer.as_ref().or(before.as_ref()).map(|footer| footer.aborted.clone());
-        let mut aborted = known.unwrap_or_default();
-        aborted.retain(|one| one.last >= entry.base());
-        let mut out = ObjectBuilder::new(entry.base(), usize::MAX, Arc::default());
-        let mut skipped = Vec::new();
-        for chunk in footer.iter().flat_map(|footer| &footer.chunks) {
-            for part in
-                unless_lost(self.covering_chunks(id, entry, &[*chunk]).await)?.unwrap_or_default()
-            {
-                skipped.extend(skip_to(&mut out, chunk.base, head, &aborted));
-                Chunk::batches(&part).for_each(|batch| out.push(batch));
-            }
+        if head.epochs.is_empty() && !pieces.is_empty() {
+            head.epochs.push((LeaderEpoch(0), head.start));
         }
-        skipped.extend(skip_to(&mut out, entry.end, head, &aborted));
-        let producers = match footer {
-            Some(_) => unless_lost(self.producers(id, entry).await)?,
-            None => None,
-        };
+        // Compaction may have removed the abort markers of the objects that it has replaced.
+        let is_kept = |old: &Entry| head.names(old.name) || old.name.is_filler();
+        let aborted = stored.aborted.iter().filter(|one| !head.aborted.contains(one));
+        let aborted =
+            Vec::from_iter(aborted.filter(|one| stored.entry_at(one.last).is_none_or(is_kept)));
+        head.aborted.extend(aborted);
+        (head.cleaned_to, head.horizon_ms) = (stored.cleaned_to.min(head.end), stored.horizon_ms);
+        head.start_at(start);
+        // The writer's epoch fences all leaders before the last one that has uploaded an object.
+        let last = pieces.iter().filter_map(|piece| piece.source.as_ref().map(writer_of)).max();
         let writer =
-            Writer { generation: entry.name.generation, epoch: entry.name.epoch, token: 0 };
-        let producers: Producers = producers.unwrap_or_default();
-        let mut object = out.finish(writer, &producers, aborted, entry.written_ms);
-        object.entry.max_timestamp = object.entry.max_timestamp.max(entry.max_timestamp);
-        Ok((object, skipped))
+            match last.filter(|last| *last > (stored.writer.generation, stored.writer.epoch)) {
+                Some((generation, epoch)) => {
+                    Writer { generation, epoch: LeaderEpoch(epoch.0 - 1), token: REBUILT_TOKEN }
+                }
+                None => stored.writer,
+            };
+        let (sequence, local_start) = (stored.sequence, stored.local_start.min(head.end));
+        Ok(Head { writer, sequence, local_start, ..head })
     }
-}
 
-/// Fills the object up to `end`, and returns the skipped offsets. Abort markers keep their offsets,
-/// because consumers would otherwise drop the producer's later transactions.
-fn skip_to(
-    out: &mut ObjectBuilder,
-    end: Offset,
-    head: &Head,
-    aborted: &[Aborted],
-) -> Option<Range<Offset>> {
-    let skipped = Some(out.end()..end).filter(|range| !range.is_empty())?;
-    let epoch_at = |offset: Offset| {
-        let found = head.epochs.iter().rfind(|(_, start)| *start <= offset).or(head.epochs.first());
-        found.map_or(LeaderEpoch(0), |(epoch, _)| *epoch)
-    };
-    let markers = aborted.iter().chain(&head.aborted).map(|one| (one.last, Some(one.producer)));
-    let epoch_starts = head.epochs.iter().map(|(_, start)| (*start, None));
-    let mut stops =
-        Vec::from_iter(markers.chain(epoch_starts).filter(|(at, _)| skipped.contains(at)));
-    stops.sort();
-    for (at, producer) in stops {
-        out.fill_to(at, epoch_at(out.end()));
-        if let Some(id) = producer.filter(|_| out.end() == at) {
-            let marker =
-                Marker { producer: Producer { id, epoch: 0 }, commit: false, coordinator_epoch: 0 };
-            out.push_new(marker.put(&mut BatchBuilder::default(), -1).bytes(), epoch_at(at));
-        }
-    }
-    out.fill_to(end, epoch_at(out.end()));
-    Some(skipped)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Runs `chain` on objects given as (number of restores, base offset, end offset, size).
-    /// Returns the base offset, end offset and size of each chosen object.
-    fn chained(objects: &[(u32, i64, i64, u64)]) -> Vec<(i64, i64, u64)> {
-        let entry = |&(generation, base, end, data_bytes): &(u32, i64, i64, u64)| Entry {
-            name: ObjectName { generation, epoch: LeaderEpoch(1), base: Offset(base), random: 0 },
-            end: Offset(end),
-            data_bytes,
+    /// The entry that stands for a piece until a repair has written its object. A gap gets the times
+    /// of the next object, so that retention deletes it no earlier than the lost records.
+    fn placeholder(&self, pieces: &[Piece], index: usize) -> Entry {
+        let Piece { offsets, source } = &pieces[index];
+        let (generation, epoch) =
+            source.as_ref().map_or((self.generation, LeaderEpoch(0)), writer_of);
+        let next = pieces[index..].iter().find_map(|piece| piece.source);
+        Entry {
+            name: ObjectName { generation, epoch, base: offsets.start, random: 0 },
+            end: offsets.end,
+            data_bytes: 0,
             snapshot_bytes: 0,
             footer_bytes: 0,
-            max_timestamp: 0,
-            written_ms: 0,
-        };
-        let chosen = chain(objects.iter().map(entry).collect());
-        chosen.iter().map(|one| (one.base().0, one.end.0, one.data_bytes)).collect()
+            max_timestamp: next.map_or(-1, |next| next.max_timestamp),
+            written_ms: next.map_or_else(clock::unix_ms, |next| next.written_ms),
+        }
     }
 
-    #[test]
-    fn manifest_rebuild_prefers_overlapping_objects_that_are_contiguous_compacted_or_restored() {
-        let failed_upload = [(0, 0, 12, 9), (0, 0, 10, 9), (0, 10, 20, 9)];
-        assert_eq!(chained(&failed_upload), [(0, 10, 9), (10, 20, 9)]);
-        let compacted =
-            [(0, 0, 10, 9), (0, 10, 20, 9), (0, 0, 20, 3), (0, 20, 30, 9), (0, 20, 30, 2)];
-        assert_eq!(chained(&compacted), [(0, 20, 3), (20, 30, 2)]);
-        assert_eq!(chained(&[(0, 0, 10, 9), (0, 10, 20, 9), (1, 0, 7, 6)]), [(0, 7, 6)]);
-        assert_eq!(
-            chained(&[(0, 0, 10, 9), (0, 20, 30, 9)]),
-            [(0, 10, 9), (10, 20, 0), (20, 30, 9)]
-        );
+    /// The leader epochs of an object, and the CRC of its last batch's header. It reads only the last
+    /// chunk if that is still in the epoch `before`.
+    async fn epochs_of(
+        &self,
+        id: TopicPartition,
+        (entry, footer): (&Entry, &Footer),
+        before: Option<LeaderEpoch>,
+    ) -> Result<(Vec<(LeaderEpoch, Offset)>, u32), Failure> {
+        let (mut epochs, mut crc) = (Vec::new(), 0);
+        let mut visit = |batch: RecordBatch<'_>| {
+            if epochs.last().is_none_or(|(epoch, _)| *epoch != batch.leader_epoch()) {
+                epochs.push((batch.leader_epoch(), batch.base_offset().max(entry.base())));
+            }
+            crc = header_crc(batch);
+            true
+        };
+        let last = &footer.chunks[footer.chunks.len() - 1..];
+        let parts = self.covering_chunks(id, entry, last).await?;
+        let batches = || parts.iter().flat_map(|part| Chunk::batches(part));
+        if batches().all(|batch| Some(batch.leader_epoch()) == before) {
+            batches().all(&mut visit);
+        } else {
+            self.scan(id, entry, visit).await?;
+        }
+        Ok((epochs, crc))
     }
 }

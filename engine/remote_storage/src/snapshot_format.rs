@@ -108,6 +108,17 @@ impl TopicEntry {
         }
     }
 
+    /// The entries of the object that describes the topic in its directory: the topic, and the
+    /// cluster's defaults of its settings.
+    pub fn description(self, cluster: &ClusterEntry) -> [MetadataEntry; 2] {
+        let defaults = ClusterEntry {
+            dynamic_defaults: cluster.dynamic_defaults.clone(),
+            static_defaults: cluster.static_defaults.clone(),
+            ..ClusterEntry::default()
+        };
+        [MetadataEntry::Topic(self), MetadataEntry::Cluster(defaults)]
+    }
+
     /// Returns `None` if the id or the name is invalid.
     pub fn topic(&self) -> Option<Topic> {
         let (id, name) = (TopicId::parse(&self.id)?, TopicName::new(&self.name)?);

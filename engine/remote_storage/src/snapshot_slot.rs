@@ -14,7 +14,7 @@ use siphasher::sip128::SipHasher13;
 use std::time::Duration;
 
 /// The writer reads the object again after this time, and so replaces a lost or corrupt one.
-const VERIFY_INTERVAL: Duration = Duration::from_secs(3600);
+pub const VERIFY_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The key of the snapshot of topics, settings, ACLs and quotas.
 pub fn metadata_key(layout: &Layout) -> String {
@@ -56,7 +56,8 @@ pub struct Slot {
     is_in_doubt: bool,
 }
 
-fn digest(content: &[u8]) -> u128 {
+/// The hash by which a writer recognizes unchanged content.
+pub fn digest(content: &[u8]) -> u128 {
     SipHasher13::new().hash(content).as_u128()
 }
 
@@ -103,7 +104,7 @@ impl Slot {
         if before.header.stamp > stamp {
             return Err(Failure::Mismatch(format!(
                 "{key} has more recent state than this broker; if the broker's directories are \
-                 from a backup and are to stay in use, delete that object"
+                 from a backup, run `weir remote restore`, or delete that object to keep them"
             )));
         }
         let header = Header { stamp, sequence: before.header.sequence.wrapping_add(1), taken_ms };

@@ -60,6 +60,19 @@ fn object_is_garbage_only_if_the_manifest_omits_it_and_no_later_writer_uploaded_
 }
 
 #[test]
+fn head_supersedes_only_deleted_offsets_and_those_of_present_objects_with_records() {
+    let mut head = head();
+    head.start_at(Offset(5));
+    let supersedes = |head: &Head, base, end, missing| {
+        head.supersedes(&(Offset(base)..Offset(end)), |entry| entry.base().0 != missing)
+    };
+    assert!(supersedes(&head, 0, 5, 0) && supersedes(&head, 10, 30, 0));
+    assert!(!supersedes(&head, 0, 6, 0) && !supersedes(&head, 25, 31, 0));
+    head.entries[1].name = head.entries[1].name.into_filler();
+    assert!(!supersedes(&head, 19, 25, 0) && supersedes(&head, 20, 25, 0));
+}
+
+#[test]
 fn retention_deletes_whole_objects_from_the_start() {
     let retained = |head: &Head, age_ms, bytes, unuploaded| {
         head.retained(Offset(5), Retention { age_ms, bytes }, unuploaded, 3500, |_| None).0

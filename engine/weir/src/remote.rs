@@ -65,7 +65,7 @@ fn repair_command() -> Command {
         .conflicts_with_all(["topic", "deep", "skip-lost"])
         .help("Give an empty or new location the identity that the broker's log names");
     Command::new("repair")
-        .about("Rebuild lost heads from their objects, or skip offsets whose objects are lost")
+        .about("Rebuild lost or outdated heads from their objects, or skip offsets whose objects are lost")
         .args([
             flag("execute", "Carry the steps out; without this flag they are only shown"),
             flag("skip-lost", "Skip the offsets that no intact object has"),

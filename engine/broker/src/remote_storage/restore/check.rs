@@ -4,22 +4,26 @@
 //! manifest in the bucket). An object therefore counts as faulty only if the head object still
 //! lists it after the failed read.
 
+use crate::remote_storage::restore::examination::{Examination, text_of};
 use crate::remote_storage::restore::report::{CheckReport, Finding, Severity};
-use crate::remote_storage::restore::source::{Snapshot, Source, for_each, open_bucket};
+use crate::remote_storage::restore::source::{Snapshot, Source, open_bucket};
 use config::Config;
 use metadata::topic_settings::OFFSETS_TOPIC;
 use model::{Topic, TopicId, TopicPartition};
 use object_store::ErrorKind;
+use remote_storage::checkpoint::{Checkpoint, checkpoint_key};
+use remote_storage::concurrent::for_each;
 use remote_storage::cut::Evidence;
-use remote_storage::failure::Failure;
+use remote_storage::failure::{Failure, unless_lost};
 use remote_storage::objects::{Archive, read_owner};
 use remote_storage::snapshot_format::{Header, MetadataEntry, OffsetsEntry};
 use remote_storage::snapshot_slot::{metadata_key, offsets_key};
-use remote_storage::{Chunk, Entry, Head, Layout, PartitionKey};
+use remote_storage::{Chunk, Entry, Layout};
 use runtime::clock;
 use serde::de::DeserializeOwned;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 const PARTITIONS_AT_ONCE: usize = 4;
 const OBJECTS_AT_ONCE: usize = 4;
@@ -76,11 +80,9 @@ impl Checker<'_> {
     async fn check_all(&self) -> Result<(), Failure> {
         self.check_alias().await?;
         self.check_cut().await?;
-        // List the topic prefixes first, so that the snapshot is more likely to have a new topic.
+        self.check_descriptions();
         let prefixes = self.source.topics().await?;
         let topics = self.check_snapshots().await?;
-        let mut deleted = self.source.deleted_topics().await?;
-        deleted.extend(self.source.trash().await?.into_iter().map(|(id, _)| id));
         let list = async |topic: TopicId| self.source.partitions(topic).await;
         let ids = for_each(prefixes, PARTITIONS_AT_ONCE * OBJECTS_AT_ONCE, list).await?;
         let check = async |id: TopicPartition| {
@@ -92,16 +94,42 @@ impl Checker<'_> {
         };
         let unknown = for_each(ids.into_iter().flatten(), PARTITIONS_AT_ONCE, check).await?;
         let unknown: BTreeSet<TopicId> = unknown.into_iter().flatten().collect();
-        for id in unknown.difference(&deleted).filter(|_| topics.is_some()) {
-            let problem = "the metadata snapshot names no topic with this id, so a restore would \
-                           leave it out";
+        for id in unknown.difference(&self.source.metadata.deleted).filter(|_| topics.is_some()) {
+            let problem = "neither the metadata snapshot nor a description names this topic, so a \
+                           restore needs --undelete-topic with its id";
             self.add(Severity::Warning, &self.source.archive.layout.topic_prefix(*id), problem);
         }
         Ok(())
     }
 
+    fn check_descriptions(&self) {
+        let Source { archive, metadata, .. } = self.source;
+        for key in &metadata.corrupt {
+            self.add(Severity::Warning, key, "the topic's description is corrupt");
+        }
+        for (id, name) in metadata.attached.iter().filter(|_| metadata.header.is_some()) {
+            let problem = format!(
+                "the metadata snapshot lacks the topic {name}; a restore takes it from this description"
+            );
+            self.add(Severity::Warning, &archive.layout.description(*id), problem);
+        }
+    }
+
     async fn check_cut(&self) -> Result<(), Failure> {
         let archive = &self.source.archive;
+        let (checkpoint, key) =
+            (Checkpoint::read(archive).await?.0, checkpoint_key(&archive.layout));
+        if checkpoint.expected.is_some() {
+            let problem = "the store is older than the one that the cluster has used; correct the \
+                           URL, or add the missing objects and run `weir remote repair`";
+            self.add(Severity::Fault, &key, problem);
+        }
+        for broker in checkpoint.stale_brokers {
+            let problem = format!(
+                "broker {broker} has started with log directories that are older than the store"
+            );
+            self.add(Severity::Warning, &key, problem);
+        }
         let (evidence, stored_ms) = Evidence::read_with_cut(archive).await?;
         for key in &evidence.corrupt {
             self.add(Severity::Fault, key, "the object is missing or corrupt");
@@ -151,16 +179,13 @@ impl Checker<'_> {
     async fn check_snapshots(&self) -> Result<Option<BTreeMap<TopicId, String>>, Failure> {
         let Archive { bucket, layout, .. } = &self.source.archive;
         let (listed, key) = (bucket.list(&layout.state_prefix()).await?, metadata_key(layout));
-        let Some((header, entries)) = self.snapshot(&key, Severity::Fault).await? else {
+        let Some((header, _)) = self.snapshot::<MetadataEntry>(&key, Severity::Fault).await? else {
             return Ok(None);
         };
         let age_ms = clock::unix_ms().saturating_sub(header.taken_ms).max(0);
         self.report.borrow_mut().metadata_age_ms = Some(age_ms);
-        let topic = |entry: MetadataEntry| match entry {
-            MetadataEntry::Topic(entry) => entry.topic(),
-            _ => None,
-        };
-        let topics: Vec<Topic> = entries.into_iter().filter_map(topic).collect();
+        let topics =
+            Vec::from_iter(self.source.metadata.topics().filter_map(|(_, one)| one.topic()));
         let offsets =
             topics.iter().filter(|topic| topic.name == OFFSETS_TOPIC).flat_map(Topic::ids);
         let keys: BTreeSet<String> = offsets.map(|id| offsets_key(layout, id)).collect();
@@ -175,60 +200,71 @@ impl Checker<'_> {
         Ok(Some(topics.iter().map(|topic| (topic.id, topic.name.to_string())).collect()))
     }
 
-    async fn head(&self, id: TopicPartition, name: &str) -> Result<Option<Head>, Failure> {
-        let problem = match self.source.head(id).await {
-            Ok(Some(stored)) => return Ok(stored.version.map(|_| Head::clone(&stored.head))),
-            Ok(None) => "is missing, although records were uploaded",
-            Err(Failure::Corrupt(_)) => "is corrupt, or its objects leave a gap",
-            Err(failure) => return Err(failure),
+    /// Reports how a partition's head differs from its objects.
+    fn check_head(&self, id: TopicPartition, name: &str, found: &Examination) {
+        const REPAIR: &str = "`weir remote repair`";
+        let layout = &self.source.archive.layout;
+        let fault = |problem: String| self.add(Severity::Fault, &layout.head(id), problem);
+        if let Some(loss) = found.loss {
+            return fault(format!("the head of {name} is {loss}; run {REPAIR}"));
+        }
+        let unwritten = found.rebuilt.iter().flat_map(|rebuilt| &rebuilt.unwritten);
+        let gaps = unwritten.filter(|one| one.source.is_none()).map(|one| one.offsets.clone());
+        for offsets in gaps.chain(self.source.holdings.lost_tail(id, found.head())) {
+            fault(format!("no object has the offsets {} of {name}", text_of(&offsets)));
+        }
+        let Some(rebuilt) = &found.rebuilt else { return };
+        if rebuilt.is_certain && rebuilt.attached.is_empty() && rebuilt.unwritten.is_empty() {
+            fault(format!("the head of {name} lists deleted records; run {REPAIR}"));
+        }
+        let (severity, condition) = match rebuilt.is_certain {
+            true => (Severity::Fault, ""),
+            false => (Severity::Warning, "unless it is being uploaded, "),
         };
-        let key = self.source.archive.layout.head(id);
-        self.add(Severity::Fault, &key, format!("the head of {name} {problem}"));
-        Ok(None)
+        for entry in &rebuilt.attached {
+            let offsets = text_of(&entry.offsets());
+            let problem = format!(
+                "the head of {name} lacks this object with the offsets {offsets}; {condition}attach it with {REPAIR}"
+            );
+            self.add(severity, &layout.object(id, entry.name), problem);
+        }
     }
 
-    /// Checks a partition's head object (its manifest in the bucket) and the data objects that it
-    /// lists. Returns whether it lists any.
+    /// Checks a partition's head object (its manifest in the bucket) and its data objects. Returns
+    /// whether it has any.
     async fn check_partition(&self, id: TopicPartition, name: &str) -> Result<bool, Failure> {
-        let Archive { bucket, layout, .. } = &self.source.archive;
-        let Some(head) = self.head(id, name).await? else { return Ok(false) };
-        let listed = bucket.list(&layout.partition_prefix(id)).await?;
-        let sizes: BTreeMap<&str, u64> = listed.iter().map(|one| (&*one.key, one.bytes)).collect();
+        let archive @ Archive { bucket, layout, .. } = &self.source.archive;
+        let found = self.source.examine(id, Duration::ZERO).await?;
+        self.check_head(id, name, &found);
+        if found.loss.is_some() || found.version.is_none() {
+            return Ok(false);
+        }
+        let (head, stored) = (found.head(), &found.stored);
         let verify = async |entry: &Entry| {
-            let size = sizes.get(&*layout.object(id, entry.name)).copied();
-            let problem = check_object(
-                &self.source.archive,
-                id,
-                entry,
-                size,
-                (entry.end == head.end, self.deep),
-            )
-            .await?;
-            Ok(problem.map(|problem| (*entry, problem)))
+            let size = found.listing.0.get(&entry.name).copied();
+            let depth = (entry.end == head.end, self.deep);
+            Ok(check_object(archive, id, entry, size, depth).await?.map(|why| (*entry, why)))
         };
-        let faulty = for_each(&head.entries, OBJECTS_AT_ONCE, verify).await?;
-        let latest = self.head(id, name).await?.unwrap_or_else(|| head.clone());
-        let names = |head: &Head, object: remote_storage::ObjectName| {
-            head.entry_at(object.base).is_some_and(|entry| entry.name == object)
-        };
+        let written = head.entries.iter().filter(|entry| entry.data_bytes > 0);
+        let faulty = for_each(written, OBJECTS_AT_ONCE, verify).await?;
+        let latest = unless_lost(archive.head(id).await)?;
+        let latest = latest.as_ref().map_or(stored, |latest| &*latest.head);
         for (entry, problem) in faulty.into_iter().flatten() {
-            if names(&latest, entry.name) {
-                let (first, last) = (entry.base(), entry.end.0 - 1);
-                let problem = format!("{problem} (offsets {first} to {last} of {name})");
+            if latest.names(entry.name) || latest == stored {
+                let problem =
+                    format!("{problem} (offsets {} of {name})", text_of(&entry.offsets()));
                 self.add(Severity::Fault, &layout.object(id, entry.name), problem);
             }
         }
-        for object in &listed {
-            let problem = match layout.parse(&object.key) {
-                Some((_, PartitionKey::Object(one)))
-                    if !names(&head, one) && !names(&latest, one) =>
-                {
-                    "the head does not name this object; it is being uploaded, or awaits its deletion"
-                }
-                Some(_) => continue,
-                None => "the object is not Weir's",
-            };
-            self.add(Severity::Warning, &object.key, problem);
+        for (orphan, _) in found.listing.orphans(head).filter(|(one, _)| !latest.names(*one)) {
+            let problem =
+                "the head does not name this object; it is being uploaded, or awaits its deletion";
+            self.add(Severity::Warning, &layout.object(id, orphan), problem);
+        }
+        for object in bucket.list(&layout.partition_prefix(id)).await? {
+            if layout.parse(&object.key).is_none() {
+                self.add(Severity::Warning, &object.key, "the object is not Weir's");
+            }
         }
         let has_objects = !head.entries.is_empty();
         if has_objects && head.local_start > head.end {

@@ -5,7 +5,7 @@ use crate::remote_storage::restore::plan::Plan;
 use crate::remote_storage::restore::report::{Loss, RestoreReport};
 use crate::remote_storage::restore::source::Source;
 use crate::remote_storage::restore::survey::Extent;
-use metadata::topic_settings::OFFSETS_TOPIC;
+use metadata::topic_settings::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use model::{Topic, TopicPartition};
 use remote_storage::Head;
 use remote_storage::cut::{CutTopics, Evidence};
@@ -114,7 +114,7 @@ impl Cut {
 
     /// Adds the time as of which transactions are restored to the report, with a list of what is
     /// therefore not restored.
-    pub(super) fn describe(&self, report: &mut RestoreReport) {
+    pub(super) fn describe(&self, source: &Source, report: &mut RestoreReport) {
         report.cut_ms = self.ms;
         let Some(ms) = self.ms else {
             let message = "There is no consistent cut. A transaction may be restored in only some of \
@@ -125,12 +125,14 @@ impl Cut {
         let message = "Transactions that were committed after the cut are dropped, with their \
                        offsets. Transactional ids are not restored.";
         report.not_restored.push(Loss::general("transactions", message));
-        let message = "The uploads of these partitions had not reached the cut, so they may lack \
-                       their part of earlier transactions.";
+        let message = "The uploads of these partitions were off, delayed or behind the cut, so they \
+                       may lack their part of earlier transactions.";
+        let has_transactions =
+            source.metadata.topics().any(|(_, one)| one.name == TRANSACTIONS_TOPIC);
         report.not_restored.extend(Loss::of(
             "behind_cut",
             message,
-            self.evidence.incomplete(&self.topics, ms),
+            self.evidence.incomplete(&self.topics, ms, has_transactions),
         ));
     }
 }

@@ -155,13 +155,21 @@ impl<'a> Takeover<'a> {
 
     /// Makes this restore the writer of a partition's head object (its manifest in the bucket), and
     /// creates the object if it is missing. Then ends the manifest at the restore point, and lists
-    /// the transactions that are still open there as aborted.
+    /// the transactions that are still open there as aborted. `rebuilt` replaces the head from
+    /// which it was derived.
     pub(super) async fn claim(
         &self,
         id: TopicPartition,
+        rebuilt: Option<&Head>,
         cut: &Cut,
     ) -> Result<(Rc<Head>, Extent, Producers), Failure> {
-        let mut head = self.change_head(id, |head| head.local_start = head.end).await?.head;
+        let attach = |head: &mut Head| {
+            if let Some(rebuilt) = rebuilt.filter(|rebuilt| rebuilt.sequence == head.sequence) {
+                head.clone_from(rebuilt);
+            }
+            head.local_start = head.end;
+        };
+        let mut head = self.change_head(id, attach).await?.head;
         if head.last_epoch() >= Some(self.writer.epoch) {
             let key = self.archive.layout.head(id);
             return Err(Failure::Mismatch(format!(

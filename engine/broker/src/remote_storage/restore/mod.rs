@@ -6,11 +6,14 @@
 
 mod check;
 mod cut;
+mod descriptions;
+mod examination;
 mod fencing;
 mod group_offsets;
 mod liveness;
 mod plan;
 mod repair;
+mod repair_partition;
 mod report;
 mod run;
 mod source;

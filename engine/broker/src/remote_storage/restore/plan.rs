@@ -99,10 +99,8 @@ impl Plan {
         configured: &SettingValues,
         report: &mut RestoreReport,
     ) {
-        let [before, after] = [&survey.cluster.static_defaults, configured].map(|defaults| {
-            let layers = defaults.iter().chain(&survey.cluster.dynamic_defaults);
-            SettingValues::from_iter(layers.map(|(name, value)| (name.clone(), value.clone())))
-        });
+        let [before, after] = [&survey.cluster.static_defaults, configured]
+            .map(|defaults| defaults_of(defaults, &survey.cluster));
         let (mut adjusted, mut pinned) = (Vec::new(), Vec::new());
         for surveyed in &survey.topics {
             let (mut topic, mut is_tiered) = (surveyed.topic.clone(), surveyed.is_tiered);
@@ -118,15 +116,8 @@ impl Plan {
             if is_tiered {
                 self.tiered.insert(topic.id);
                 topic.settings.insert(TIERED.to_owned(), "true".to_owned());
-                for setting in TOPIC_SETTINGS.iter().filter(|one| PINNED.contains(&one.name)) {
-                    let [old, new] = [&before, &after].map(|on_broker| {
-                        EffectiveConfig { on_topic: &topic.settings, on_broker }.value_of(setting)
-                    });
-                    if old.value != new.value {
-                        pinned.push(format!("{}: {}={}", topic.name, setting.name, old.value));
-                        topic.settings.insert(setting.name.to_owned(), old.value);
-                    }
-                }
+                let values = pin(&mut topic.settings, &before, &after);
+                pinned.extend(values.iter().map(|value| format!("{}: {value}", topic.name)));
             }
             self.catalog.topics.push(topic);
         }
@@ -137,6 +128,30 @@ impl Plan {
                        topics, so that this broker's defaults delete no records.";
         report.changed.extend(Loss::of("pinned_settings", message, pinned));
     }
+}
+
+/// The topic defaults of a broker with these `configured` settings in this cluster.
+pub(super) fn defaults_of(configured: &SettingValues, cluster: &ClusterEntry) -> SettingValues {
+    let layers = configured.iter().chain(&cluster.dynamic_defaults);
+    layers.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+/// Sets on a topic those `PINNED` values that a change of the defaults would alter, and returns them.
+pub(super) fn pin(
+    settings: &mut SettingValues,
+    before: &SettingValues,
+    after: &SettingValues,
+) -> Vec<String> {
+    let mut pinned = Vec::new();
+    for setting in TOPIC_SETTINGS.iter().filter(|one| PINNED.contains(&one.name)) {
+        let [old, new] = [before, after]
+            .map(|on_broker| EffectiveConfig { on_topic: settings, on_broker }.value_of(setting));
+        if old.value != new.value {
+            pinned.push(format!("{}={}", setting.name, old.value));
+            settings.insert(setting.name.to_owned(), old.value);
+        }
+    }
+    pinned
 }
 
 /// Chooses the leader epoch of the restore. It is above every leader epoch in the bucket, and the

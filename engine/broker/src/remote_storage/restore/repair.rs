@@ -1,28 +1,28 @@
-//! `weir remote repair`: writes the store id to a location in the bucket, rebuilds the partitions'
-//! head objects (their manifests), and skips lost offsets.
+//! `weir remote repair`: writes the store id to a location in the bucket, repairs the partitions,
+//! rebuilds a lost metadata snapshot, and resumes tiering in a store that has gone back.
 //!
-//! It changes head objects by compare-and-swap, so a running leader reads them again. It deletes
-//! nothing.
+//! It changes objects by compare-and-swap, and deletes nothing.
 
-use crate::remote_storage::restore::check::check_object;
+use crate::remote_storage::restore::repair_partition::Partition;
 use crate::remote_storage::restore::report::{RepairReport, RepairStep};
-use crate::remote_storage::restore::source::{Snapshot, Source, for_each, open_bucket};
+use crate::remote_storage::restore::source::{Source, open_bucket};
 use config::Config;
 use model::{TopicId, TopicPartition};
-use object_store::{Bucket, ErrorKind, Listed, Version};
+use object_store::{Bucket, ErrorKind};
+use remote_storage::checkpoint::{Checkpoint, checkpoint_key};
+use remote_storage::concurrent::for_each;
 use remote_storage::cut::StoredCut;
 use remote_storage::failure::Failure;
-use remote_storage::holdings::Holdings;
 use remote_storage::objects::Archive;
-use remote_storage::snapshot_format::MetadataEntry;
-use remote_storage::snapshot_slot::metadata_key;
-use remote_storage::{Entry, Head, Identity, Layout, PartitionKey, rebuild};
+use remote_storage::snapshot_format::{Stamp, Unreadable, content_of};
+use remote_storage::snapshot_slot::{Slot, metadata_key};
+use remote_storage::{Identity, Layout};
 use runtime::clock;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 const CONCURRENCY: usize = 4;
-/// How often a partition's repair is planned while its leader keeps replacing the head object.
+/// How often a step is planned while a broker keeps replacing its object.
 const ATTEMPTS: usize = 5;
 
 /// The choices of `weir remote repair`.
@@ -113,15 +113,7 @@ async fn repair_heads(
     let source = Source::find(bucket, cluster_id).await?;
     let mut names: BTreeMap<TopicId, String> =
         source.topics().await?.into_iter().map(|id| (id, id.to_string())).collect();
-    if let Snapshot::Intact(_, entries) =
-        source.snapshot(&metadata_key(&source.archive.layout)).await?
-    {
-        for entry in entries {
-            if let MetadataEntry::Topic(topic) = entry {
-                names.extend(TopicId::parse(&topic.id).map(|id| (id, topic.name)));
-            }
-        }
-    }
+    names.extend(source.metadata.topics().map(|(id, topic)| (id, topic.name.clone())));
     let is_named =
         |wanted: &String, id: &TopicId, name: &String| wanted == name || *wanted == id.to_string();
     if let Some(unknown) =
@@ -140,163 +132,75 @@ async fn repair_heads(
     }
     let repair = async |id: TopicPartition| {
         let name = format!("{}-{}", names[&id.topic_id], id.partition);
-        Partition { archive: &source.archive, holdings: &source.holdings, id, name, options }
-            .repair()
-            .await
+        let RepairOptions { deep, skip_lost, execute, .. } = *options;
+        let partition = Partition { source: &source, id, name, deep, skip_lost, execute };
+        despite_conflicts(async || partition.repair().await).await
     };
-    Ok(for_each(ids, CONCURRENCY, repair).await?.into_iter().flatten().collect())
-}
-
-struct Partition<'a> {
-    archive: &'a Archive,
-    holdings: &'a Holdings,
-    id: TopicPartition,
-    name: String,
-    options: &'a RepairOptions,
-}
-
-impl Partition<'_> {
-    /// A running leader can replace the head object at any time, so a conflict restarts the plan.
-    async fn repair(&self) -> Result<Vec<RepairStep>, Failure> {
-        let mut attempts = 0;
-        loop {
-            attempts += 1;
-            match self.attempt().await {
-                Err(Failure::Store(error)) if error.kind == ErrorKind::Conflict => {
-                    if attempts == ATTEMPTS {
-                        return Err(Failure::Mismatch(format!("{error}; run the repair again")));
-                    }
-                }
-                result => return result,
-            }
-        }
+    let mut steps = Vec::from_iter(for_each(ids, CONCURRENCY, repair).await?.into_iter().flatten());
+    if options.topics.is_empty() {
+        steps.extend(rebuild_snapshot(&source, options.execute).await?);
     }
+    let refused = steps.iter().any(|step| step.refused);
+    steps
+        .extend(despite_conflicts(async || resume(&source.archive, options, refused).await).await?);
+    Ok(steps)
+}
 
-    async fn attempt(&self) -> Result<Vec<RepairStep>, Failure> {
-        let Self { archive, id, options, .. } = self;
-        let key = archive.layout.head(*id);
-        let (bytes, version) = archive.bucket.get(&key).await?.unzip();
-        let listed = archive.bucket.list(&archive.layout.partition_prefix(*id)).await?;
-        let (mut head, mut steps) = match bytes.and_then(|bytes| Head::decode(&bytes)) {
-            Some(head) => (head, Vec::new()),
-            None => match self.rebuild(&listed, version.is_some()).await? {
-                Some((head, step)) => (head, vec![step]),
-                None => return Ok(Vec::new()),
-            },
-        };
-        let sizes: BTreeMap<&str, u64> = listed.iter().map(|one| (&*one.key, one.bytes)).collect();
-        for entry in head.entries.clone() {
-            let size = sizes.get(&*archive.layout.object(*id, entry.name)).copied();
-            if let Some(problem) =
-                check_object(archive, *id, &entry, size, (entry.end == head.end, options.deep))
-                    .await?
+/// A running broker can replace an object at any time, so a conflict restarts the step.
+async fn despite_conflicts<T>(attempt: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+    let mut attempts = 1;
+    loop {
+        match attempt().await {
+            Err(Failure::Store(error))
+                if error.kind == ErrorKind::Conflict && attempts < ATTEMPTS =>
             {
-                steps.push(self.replace(&mut head, &entry, &problem).await?);
+                attempts += 1;
             }
-        }
-        if steps.iter().any(|step| step.refused) {
-            steps.iter_mut().for_each(|step| step.refused = true);
-        } else if options.execute && !steps.is_empty() {
-            self.store(&key, head, version).await?;
-        }
-        Ok(steps)
-    }
-
-    /// Builds the replacement for a missing or corrupt head object (the partition's manifest in the
-    /// bucket). Returns `None` if the partition has never had records.
-    async fn rebuild(
-        &self,
-        listed: &[Listed],
-        is_corrupt: bool,
-    ) -> Result<Option<(Head, RepairStep)>, Failure> {
-        let Self { archive, holdings, id, name, options } = self;
-        let (key, mut entries) = (archive.layout.head(*id), self.entries(listed).await?);
-        entries.retain(|entry| !holdings.is_dropped(*id, entry));
-        let mut head = archive.head_of(*id, &rebuild::chain(entries)).await?;
-        if let Some(range) = holdings.ranges.get(id) {
-            head.start_at(range.start);
-        }
-        if let Some(lost) = holdings.expected(*id).filter(|_| head.entries.is_empty()) {
-            head.start_at(lost.end);
-            let (first, last) = (lost.start, lost.end.0 - 1);
-            let action = format!(
-                "skip the offsets {first} to {last} of {name}, because its head and all its objects are missing"
-            );
-            return Ok(Some((
-                head,
-                RepairStep { kind: "skip_offsets", key, action, refused: !options.skip_lost },
-            )));
-        }
-        let count = head.entries.iter().filter(|entry| entry.data_bytes > 0).count();
-        let (start, end) = (head.start, head.end);
-        let action = format!(
-            "rebuild the head of {name} from {count} objects, from offset {start} to the end offset {end}"
-        );
-        let is_needed =
-            count > 0 || is_corrupt || listed.iter().any(|one| one.key.ends_with(".data"));
-        Ok(is_needed
-            .then_some((head, RepairStep { kind: "rebuild_head", key, action, refused: false })))
-    }
-
-    /// Builds a manifest entry for each listed data object of the partition that has an intact
-    /// footer.
-    async fn entries(&self, listed: &[Listed]) -> Result<Vec<Entry>, Failure> {
-        let entry = async |object: &Listed| match self.archive.layout.parse(&object.key) {
-            Some((_, PartitionKey::Object(name))) => {
-                self.archive.entry_of(self.id, name, object.bytes).await
+            Err(Failure::Store(error)) => {
+                return Err(Failure::Mismatch(format!("{error}; run the repair again")));
             }
-            _ => Ok(None),
-        };
-        Ok(for_each(listed, CONCURRENCY, entry).await?.into_iter().flatten().collect())
-    }
-
-    /// Replaces a faulty data object in `head`, the partition's manifest, with one that holds its
-    /// intact records. Uploads the replacement only if the repair is executed and not refused.
-    async fn replace(
-        &self,
-        head: &mut Head,
-        entry: &Entry,
-        problem: &str,
-    ) -> Result<RepairStep, Failure> {
-        let Self { archive, id, name, options, .. } = self;
-        let (object, skipped) = archive.salvage(*id, head, entry).await?;
-        let refused = !skipped.is_empty() && !options.skip_lost;
-        if options.execute && !refused {
-            archive
-                .bucket
-                .put(&archive.layout.object(*id, object.entry.name), &object.body)
-                .await?;
+            result => return result,
         }
-        head.replace(object.entry);
-        let ranges = Vec::from_iter(
-            skipped.iter().map(|range| format!("{} to {}", range.start, range.end.0 - 1)),
-        );
-        let action = match ranges.is_empty() {
-            true => format!("rewrite an object of {name} with all its records, because {problem}"),
-            false => {
-                format!("skip the offsets {} of {name}, because {problem}", ranges.join(", "))
-            }
-        };
-        let key = archive.layout.object(*id, entry.name);
-        Ok(RepairStep { kind: "skip_offsets", key, action, refused })
     }
+}
 
-    async fn store(
-        &self,
-        key: &str,
-        mut head: Head,
-        version: Option<Version>,
-    ) -> Result<(), Failure> {
-        head.sequence = (head.sequence + 1).max(clock::unix_ms().unsigned_abs());
-        if !head.is_consistent() {
-            return Err(Failure::Mismatch(format!(
-                "{key}: the objects do not form a log; recover an earlier version of the head"
-            )));
-        }
-        let swapped = self.archive.bucket.swap(key, &head.encode(), version.as_ref()).await;
-        swapped.map(drop).map_err(|error| match error.kind {
-            ErrorKind::Conflict => Failure::Store(error),
-            _ => Failure::Mismatch(format!("{error}; run the repair again")),
-        })
+/// Replaces a missing or corrupt metadata snapshot with one that any broker's snapshot supersedes.
+async fn rebuild_snapshot(source: &Source, execute: bool) -> Result<Option<RepairStep>, Failure> {
+    let Source { archive, metadata, .. } = source;
+    let is_newer = matches!(metadata.unreadable, Some(Unreadable::Newer(_)));
+    if metadata.header.is_some() || is_newer || metadata.entries.is_empty() {
+        return Ok(None);
     }
+    let (key, count) = (metadata_key(&archive.layout), metadata.entries.len());
+    if execute {
+        let stamp = Stamp { generation: archive.generation, ..Stamp::default() };
+        let content = content_of(&metadata.entries);
+        Slot::default().write(&archive.bucket, &key, (stamp, clock::unix_ms()), &content).await?;
+    }
+    let action = format!(
+        "rebuild the metadata snapshot from the descriptions of {count} topics, without ACLs, \
+         quotas, users and the topics that are not tiered"
+    );
+    Ok(Some(RepairStep { kind: "rebuild_snapshot", key, action, refused: false }))
+}
+
+/// Makes the brokers read their heads again, also if only an interrupted repair has changed them.
+/// Accepts a store that has gone back, once all topics are repaired.
+async fn resume(
+    archive: &Archive,
+    options: &RepairOptions,
+    refused: bool,
+) -> Result<Option<RepairStep>, Failure> {
+    let (mut checkpoint, version) = Checkpoint::read(archive).await?;
+    let is_behind = checkpoint.expected.is_some() && options.topics.is_empty();
+    if is_behind && !refused {
+        checkpoint.accept();
+    }
+    if options.execute && version.is_some() {
+        checkpoint.repairs = checkpoint.repairs.wrapping_add(1);
+        checkpoint.write(archive, version.as_ref()).await?;
+    }
+    let action = "resume tiering in this store, although the cluster has used a newer one".into();
+    let key = checkpoint_key(&archive.layout);
+    Ok(is_behind.then_some(RepairStep { kind: "resume_tiering", key, action, refused }))
 }

@@ -153,7 +153,8 @@ pub struct RepairReport {
 /// One change to the bucket.
 #[derive(Debug, Serialize)]
 pub struct RepairStep {
-    /// A stable name for programs: `write_identity`, `rebuild_head` or `skip_offsets`.
+    /// A stable name for programs: `write_identity`, `rebuild_head`, `attach_objects`,
+    /// `skip_offsets`, `rebuild_snapshot` or `resume_tiering`.
     pub kind: &'static str,
     /// The key of the object that is written or replaced.
     pub key: String,

@@ -7,7 +7,7 @@ use crate::remote_storage::restore::group_offsets::{self, Coordinator};
 use crate::remote_storage::restore::liveness;
 use crate::remote_storage::restore::plan::Plan;
 use crate::remote_storage::restore::report::{Loss, RestoreReport, RestoredPartition};
-use crate::remote_storage::restore::source::{Source, for_each, open_bucket};
+use crate::remote_storage::restore::source::{Source, open_bucket};
 use crate::remote_storage::restore::survey::{CONCURRENCY, Extent, Survey};
 use crate::remote_storage::restore::target::{self, Target};
 use config::Config;
@@ -15,13 +15,14 @@ use metadata::topic_settings::is_internal;
 use model::{Offset, TopicPartition};
 use remote_storage::Layout;
 use remote_storage::commit_history::CommitHistory;
+use remote_storage::concurrent::for_each;
 use remote_storage::cut::history_key;
 use remote_storage::failure::Failure;
 use remote_storage::holdings::restore_key;
 use remote_storage::snapshot_format::{ClusterEntry, MetadataEntry};
 use remote_storage::snapshot_slot::{metadata_key, offsets_key};
 use runtime::clock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The choices of `weir remote restore`.
 #[derive(Clone, Debug, Default)]
@@ -156,7 +157,10 @@ async fn extents_at(
     let at_cut = async |(id, extent): (TopicPartition, Extent)| {
         let mut extent = extent;
         if extent.has_objects && cut.ms.is_some() {
-            let head = source.archive.head(id).await?.head;
+            let head = match extent.rebuilt.take() {
+                Some((_, head)) => head.into(),
+                None => source.archive.head(id).await?.head,
+            };
             cut.point(&source.archive, (id, &head), &mut extent).await?;
         }
         Ok((id, extent))
@@ -178,6 +182,14 @@ async fn execute(
     }
     target.record_store(takeover.identity().await?).await?;
     let layout = &source.archive.layout;
+    // The restored cluster's snapshots will lack a skipped topic, which may have no description yet.
+    let restored = BTreeSet::from_iter(plan.catalog.topics.iter().map(|topic| topic.id));
+    for (id, topic) in source.metadata.topics().filter(|(_, topic)| topic.is_tiered) {
+        if !restored.contains(&id) && !source.metadata.deleted.contains(&id) {
+            let entries = topic.clone().description(&survey.cluster);
+            takeover.replace_snapshot(&layout.description(id), survey.taken_ms, &entries).await?;
+        }
+    }
     // The snapshot records the restore's leader epoch, so that a later restore starts above it.
     let cluster = ClusterEntry { leader_epoch: plan.epoch.0, ..survey.cluster.clone() };
     let entries = [&survey.entries[..], &[MetadataEntry::Cluster(cluster)]].concat();
@@ -186,7 +198,9 @@ async fn execute(
     // A topic that is no longer tiered may still have manifests, which the source must not reuse.
     let claimed = plan.catalog.ids().filter(|id| is_tiered(id) || survey.extents.contains_key(id));
     let extents = for_each(claimed, CONCURRENCY, async |id: TopicPartition| {
-        let (head, extent, producers) = takeover.claim(id, &cut).await?;
+        let rebuilt = survey.extents.get(&id).and_then(|extent| extent.rebuilt.as_ref());
+        let (head, extent, producers) =
+            takeover.claim(id, rebuilt.map(|(_, head)| head), &cut).await?;
         if is_tiered(&id) && head.end > Offset::ZERO {
             target.install(id, (&head, &producers), plan.epoch).await?;
         }
@@ -246,7 +260,24 @@ fn describe(
                    end may be visible in part. Run `weir remote check --deep`.";
     let unreadable = extents.values().filter_map(|extent| extent.unreadable.clone());
     report.not_restored.extend(Loss::of("producer_state", message, unreadable.collect()));
-    cut.describe(report);
+    let message = "These offsets were uploaded, but their objects are missing. Recover the objects \
+                   before the restore, because new records reuse the offsets.";
+    let lost = survey.extents.values().filter_map(|extent| extent.lost_tail.clone());
+    report.not_restored.extend(Loss::of("missing_objects", message, lost.collect()));
+    let message = "The heads of these partitions lacked objects, which are attached.";
+    let rebuilt = survey.extents.values().filter_map(|one| Some(one.rebuilt.as_ref()?.0.clone()));
+    report.changed.extend(Loss::of("attached_objects", message, rebuilt.collect()));
+    let message = "The metadata snapshot lacks these topics, and no deletion is recorded. They are \
+                   restored from their descriptions, unless --skip-topic names them.";
+    let attached =
+        plan.catalog.topics.iter().filter_map(|one| source.metadata.attached.get(&one.id));
+    report.changed.extend(Loss::of("attached_topics", message, attached.cloned().collect()));
+    let message =
+        "The cluster has used a newer copy of this store. Restore from that one if it exists.";
+    report
+        .not_restored
+        .extend(source.holdings.is_behind.then(|| Loss::general("older_store", message)));
+    cut.describe(source, report);
     let (layout, topics) = (&source.archive.layout, &plan.catalog.topics[..]);
     group_offsets::restore((survey, layout, cut), (topics, extents), clock::unix_ms(), report)
 }
@@ -263,10 +294,11 @@ fn add_general_losses(
     lost.extend(Loss::of("scram_credentials", message, survey.cluster.omitted_users));
     let message = "These topics were deleted after the snapshot, and stay deleted.";
     lost.extend(Loss::of("deleted_topics", message, survey.deleted));
-    let message = "These topics were skipped. Their objects stay in the bucket.";
-    lost.extend(Loss::of("skipped_topics", message, options.skipped_topics.clone()));
     let message =
-        "No snapshot names the topics of these prefixes. Their objects stay in the bucket.";
+        "These topics were skipped. Their objects stay in the bucket for a later restore.";
+    lost.extend(Loss::of("skipped_topics", message, options.skipped_topics.clone()));
+    let message = "Nothing describes the topics of these prefixes. Their objects stay in the bucket, \
+                   and --undelete-topic with the topic id restores them.";
     lost.extend(Loss::of("unknown_prefixes", message, survey.unknown_prefixes));
     let message = "Records from the end offsets on, and changes after the snapshots, are lost.";
     lost.push(Loss::general("recent_changes", message));

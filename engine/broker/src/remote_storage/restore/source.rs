@@ -1,5 +1,6 @@
 //! Finds a cluster in the bucket, and reads its snapshots and its lists of topics.
 
+use crate::remote_storage::restore::descriptions::Metadata;
 use config::Config;
 use metadata::remote_storage_settings::STORE_URL;
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
@@ -7,12 +8,11 @@ use model::{PartitionIndex, TopicId, TopicPartition};
 use object_store::{Bucket, Store, Version};
 use remote_storage::failure::Failure;
 use remote_storage::holdings::Holdings;
-use remote_storage::objects::{Archive, StoredHead, read_owner};
-use remote_storage::snapshot_format::{self as format, Header, MetadataEntry, TopicEntry};
+use remote_storage::objects::{Archive, read_owner};
+use remote_storage::snapshot_format::{self as format, Header, TopicEntry};
 use remote_storage::snapshot_slot::metadata_key;
-use remote_storage::{Layout, Owner, PartitionKey};
+use remote_storage::{Layout, Owner};
 use serde::de::DeserializeOwned;
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -28,6 +28,7 @@ pub(super) struct Source {
     /// The offset ranges that the bucket should hold, by partition. Only the ranges of topics that
     /// are currently tiered are kept.
     pub(super) holdings: Holdings,
+    pub(super) metadata: Metadata,
 }
 
 /// The result of reading a snapshot from the bucket: intact, missing or unreadable.
@@ -78,15 +79,12 @@ impl Source {
         let archive =
             Archive { bucket, layout, generation: owner.generation, is_fenced: true, source: None };
         let mut holdings = Holdings::read(&archive).await?;
-        let mut source = Self { archive, owner, version, holdings: Holdings::default() };
-        if let Snapshot::Intact(_, entries) =
-            source.snapshot(&metadata_key(&source.archive.layout)).await?
-        {
-            let tiered = entries.into_iter().filter_map(|entry| match entry {
-                MetadataEntry::Topic(topic) if topic.is_tiered => TopicId::parse(&topic.id),
-                _ => None,
-            });
-            let tiered = BTreeSet::from_iter(tiered);
+        let (empty, metadata) = Default::default();
+        let mut source = Self { archive, owner, version, holdings: empty, metadata };
+        source.metadata = Box::pin(Metadata::read(&source)).await?;
+        if source.metadata.header.is_some() {
+            let tiered = source.metadata.topics().filter(|(_, topic)| topic.is_tiered);
+            let tiered = BTreeSet::from_iter(tiered.map(|(id, _)| id));
             holdings.ranges.retain(|id, _| tiered.contains(&id.topic_id));
         }
         source.holdings = holdings;
@@ -135,9 +133,8 @@ impl Source {
     pub(super) async fn topics(&self) -> Result<BTreeSet<TopicId>, Failure> {
         let Archive { bucket, layout, .. } = &self.archive;
         let names = bucket.list_directories(&layout.prefix()).await?;
-        let expected = self.holdings.ranges.iter().filter(|(_, range)| !range.is_empty());
         let listed = names.iter().filter_map(|name| TopicId::parse(name));
-        Ok(listed.chain(expected.map(|(id, _)| id.topic_id)).collect())
+        Ok(listed.chain(self.holdings.partitions().map(|id| id.topic_id)).collect())
     }
 
     /// The deleted topics whose objects are still kept, with their last state if that is known. The
@@ -174,59 +171,16 @@ impl Source {
         let names = bucket.list_directories(&layout.topic_prefix(topic_id)).await?;
         let indexes = names.iter().filter_map(|name| name.parse().ok());
         let id = |index| TopicPartition { topic_id, partition: PartitionIndex(index) };
-        let expected = self.holdings.ranges.range(id(0)..id(PARTITIONS_PER_TOPIC_MAX));
-        let expected =
-            expected.filter(|(_, range)| !range.is_empty()).map(|(id, _)| id.partition.0);
-        let indexes = indexes.chain(expected);
+        let expected = self.holdings.partitions().filter(|id| id.topic_id == topic_id);
+        let indexes = indexes.chain(expected.map(|id| id.partition.0));
         let indexes: BTreeSet<i32> =
             indexes.filter(|index| (0..PARTITIONS_PER_TOPIC_MAX).contains(index)).collect();
         Ok(indexes.into_iter().map(id).collect())
     }
 
-    /// Reads a partition's head object (its manifest in the bucket). Returns `None` if the head
-    /// object is lost: it is missing although the partition has or had data objects.
-    pub(super) async fn head(&self, id: TopicPartition) -> Result<Option<StoredHead>, Failure> {
-        let Archive { bucket, layout, .. } = &self.archive;
-        let stored = self.archive.head(id).await?;
-        if stored.version.is_some() {
-            return Ok(Some(stored));
-        }
-        if self.holdings.expected(id).is_some() {
-            return Ok(None);
-        }
-        let listed = bucket.list(&layout.partition_prefix(id)).await?;
-        let mut keys = listed.iter().filter_map(|object| layout.parse(&object.key));
-        if !keys.any(|(_, key)| matches!(key, PartitionKey::Object(_))) {
-            return Ok(Some(stored));
-        }
-        // A leader may have created the manifest and its first data object meanwhile.
-        Ok(Some(self.archive.head(id).await?).filter(|stored| stored.version.is_some()))
-    }
-}
-
-/// Runs `work` for each item, `concurrency` at a time, until the first error. The results have the
-/// order of the items.
-pub(super) async fn for_each<I, T>(
-    items: impl IntoIterator<Item = I>,
-    concurrency: usize,
-    work: impl AsyncFn(I) -> Result<T, Failure>,
-) -> Result<Vec<T>, Failure> {
-    let queue = RefCell::new(items.into_iter().enumerate());
-    let (results, failure) = (RefCell::new(Vec::new()), RefCell::new(None));
-    let next = || queue.borrow_mut().next().filter(|_| failure.borrow().is_none());
-    let worker = || async {
-        while let Some((index, item)) = next() {
-            match work(item).await {
-                Ok(result) => results.borrow_mut().push((index, result)),
-                Err(error) => _ = failure.borrow_mut().get_or_insert(error),
-            }
-        }
-    };
-    runtime::all((0..concurrency).map(|_| worker()).collect()).await;
-    let mut results = results.into_inner();
-    results.sort_by_key(|(index, _)| *index);
-    match failure.into_inner() {
-        Some(failure) => Err(failure),
-        None => Ok(results.into_iter().map(|(_, result)| result).collect()),
+    /// Whether any partition of a topic has a data object.
+    pub(super) async fn has_records(&self, topic: TopicId) -> Result<bool, Failure> {
+        let listed = self.archive.bucket.list(&self.archive.layout.topic_prefix(topic)).await?;
+        Ok(listed.iter().any(|object| object.key.ends_with(".data")))
     }
 }

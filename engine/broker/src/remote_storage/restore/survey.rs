@@ -1,13 +1,16 @@
 //! Reads everything that a restore depends on, so that it can refuse before it has fenced anything.
 
 use crate::partitions::remote_log;
-use crate::remote_storage::restore::source::{Snapshot, Source, for_each};
+use crate::remote_storage::restore::descriptions::add_topic;
+use crate::remote_storage::restore::examination::text_of;
+use crate::remote_storage::restore::source::{Snapshot, Source};
 use metadata::topic_settings::{OFFSETS_TOPIC, is_internal};
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::{Offset, Topic, TopicId, TopicName, TopicPartition};
 use object_store::ErrorKind;
 use partition::Producers;
 use remote_storage::Head;
+use remote_storage::concurrent::for_each;
 use remote_storage::failure::Failure;
 use remote_storage::objects::Archive;
 use remote_storage::snapshot_format::{
@@ -15,6 +18,7 @@ use remote_storage::snapshot_format::{
 };
 use remote_storage::snapshot_slot::{metadata_key, offsets_key};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// The maximum number of concurrent requests that a restore sends to the object store.
 pub(super) const CONCURRENCY: usize = 16;
@@ -40,6 +44,10 @@ pub(super) struct Extent {
     /// The number of uploaded offsets that were removed from `end`, because they follow the restore
     /// point (the time as of which transactions are restored).
     pub(super) after_cut: i64,
+    /// The partition's name and the head that its objects imply, if the stored head is outdated.
+    pub(super) rebuilt: Option<(String, Head)>,
+    /// Names the offsets after `end` that were uploaded, and that no object has.
+    pub(super) lost_tail: Option<String>,
 }
 
 /// A topic of the metadata snapshot that is to be restored.
@@ -106,7 +114,7 @@ impl Extent {
             leader_epoch: head.last_epoch().map_or(0, |epoch| epoch.0).max(head.writer.epoch.0),
             producer_ids: producers.iter().map(|one| one.producer.id.0).collect(),
             unreadable,
-            after_cut: 0,
+            ..Self::default()
         };
         Ok((extent, producers))
     }
@@ -125,17 +133,21 @@ impl Survey {
         skipped: &[String],
         undeleted: &[String],
     ) -> Result<Self, Failure> {
-        let (header, mut entries) = metadata_snapshot(source).await?;
+        let (header, mut entries) = (snapshot_header(source)?, source.metadata.entries.clone());
         let (prefixes, mut deleted) = (source.topics().await?, source.deleted_topics().await?);
         let mut trash = source.trash().await?;
         trash.retain(|(id, _)| !deleted.contains(id));
-        let undeleted = undelete(&mut entries, &trash, undeleted)?;
+        let known = BTreeSet::from_iter(source.metadata.topics().map(|(id, _)| id));
+        let unknown =
+            prefixes.difference(&known).filter(|id| !source.metadata.deleted.contains(id));
+        let kept = Vec::from_iter(unknown.map(|id| (*id, None)).chain(trash.iter().cloned()));
+        let undeleted = undelete(&mut entries, &kept, undeleted)?;
         let (mut survey, named) = Self::of_metadata(source, (header, entries), skipped)?;
         for (id, entry) in trash.into_iter().filter(|(id, _)| !undeleted.contains_key(id)) {
             deleted.insert(id);
             let name =
                 entry.map_or_else(|| id.to_string(), |entry| format!("{} ({id})", entry.name));
-            survey.restorable.extend(prefixes.contains(&id).then_some(name));
+            survey.restorable.extend(source.has_records(id).await?.then_some(name));
         }
         survey.undeleted = undeleted;
         let stored = survey.topics.iter().map(|one| &one.topic);
@@ -155,10 +167,8 @@ impl Survey {
         survey.deleted = gone.map(|one| one.topic.name.to_string()).collect();
         survey.extents.retain(|id, _| !deleted.contains(&id.topic_id));
         for id in prefixes.iter().filter(|id| !named.contains(id) && !deleted.contains(id)) {
-            let prefix = source.archive.layout.topic_prefix(*id);
-            let listed = source.archive.bucket.list(&prefix).await?;
-            if listed.iter().any(|object| object.key.ends_with(".data")) {
-                survey.unknown_prefixes.push(prefix);
+            if source.has_records(*id).await? {
+                survey.unknown_prefixes.push(source.archive.layout.topic_prefix(*id));
             }
         }
         let ids = Vec::from_iter(survey.offsets_topic.iter().flat_map(Topic::ids));
@@ -182,7 +192,8 @@ impl Survey {
         (header, entries): (Header, Vec<MetadataEntry>),
         skipped: &[String],
     ) -> Result<(Self, BTreeSet<TopicId>), Failure> {
-        let mut survey = Self { taken_ms: header.taken_ms, ..Self::default() };
+        let cluster = source.metadata.cluster.clone();
+        let mut survey = Self { cluster, taken_ms: header.taken_ms, ..Self::default() };
         let (mut ids, mut names) = (BTreeSet::new(), BTreeSet::new());
         for entry in entries {
             if let MetadataEntry::Topic(one) = &entry {
@@ -199,10 +210,7 @@ impl Survey {
                     survey.topics.push(SurveyedTopic { topic, is_tiered: one.is_tiered });
                 }
             }
-            match entry {
-                MetadataEntry::Cluster(cluster) => survey.cluster = cluster,
-                other => survey.entries.push(other),
-            }
+            survey.entries.push(entry);
         }
         match skipped.iter().find(|name| !names.contains(*name)) {
             Some(name) => Err(Failure::Mismatch(format!(
@@ -215,18 +223,19 @@ impl Survey {
 
 fn unusable_snapshot(source: &Source, why: &str) -> Failure {
     let key = metadata_key(&source.archive.layout);
-    let remedy = "a restore needs it, so recover an earlier version of the object";
+    let remedy = "a restore needs it, so recover an earlier version of the object, or rebuild it \
+                  from the topics' descriptions with `weir remote repair`";
     Failure::Mismatch(format!("{key}: the snapshot is {why}; {remedy}"))
 }
 
-async fn metadata_snapshot(source: &Source) -> Result<(Header, Vec<MetadataEntry>), Failure> {
-    let key = metadata_key(&source.archive.layout);
-    match source.snapshot(&key).await? {
-        Snapshot::Intact(header, entries) => Ok((header, entries)),
-        Snapshot::Missing => Err(unusable_snapshot(source, "missing")),
-        Snapshot::Unreadable(Unreadable::Corrupt) => Err(unusable_snapshot(source, "corrupt")),
-        Snapshot::Unreadable(newer) => Err(Failure::Mismatch(format!("{key}: {newer}"))),
-    }
+fn snapshot_header(source: &Source) -> Result<Header, Failure> {
+    source.metadata.header.ok_or_else(|| match source.metadata.unreadable {
+        None => unusable_snapshot(source, "missing"),
+        Some(Unreadable::Corrupt) => unusable_snapshot(source, "corrupt"),
+        Some(newer) => {
+            Failure::Mismatch(format!("{}: {newer}", metadata_key(&source.archive.layout)))
+        }
+    })
 }
 
 /// Adds the `wanted` deleted topics, by name or id, to the metadata snapshot's entries. A topic
@@ -247,19 +256,12 @@ fn undelete(
                  --dry-run lists those that it keeps"
             ))
         })?;
-        let (text, settings) = (id.to_string(), Default::default());
+        // The retention of a topic without a description is unknown, so it must delete nothing.
+        let settings = ["retention.ms", "retention.bytes"].map(|name| (name.into(), "-1".into()));
+        let (text, settings) = (id.to_string(), settings.into());
         let unknown =
             TopicEntry { id: text.clone(), name: text, partitions: 1, is_tiered: true, settings };
-        let mut entry = entry.clone().unwrap_or(unknown);
-        entries.retain(|one| !matches!(one, MetadataEntry::Topic(one) if one.id == entry.id));
-        if entries
-            .iter()
-            .any(|one| matches!(one, MetadataEntry::Topic(one) if one.name == entry.name))
-        {
-            entry.name = format!("{:.200}-{id}", entry.name);
-        }
-        names.insert(*id, entry.name.clone());
-        entries.push(MetadataEntry::Topic(entry));
+        names.insert(*id, add_topic(entries, entry.clone().unwrap_or(unknown)));
     }
     Ok(names)
 }
@@ -278,10 +280,17 @@ async fn read_partition(
             id.partition
         ))
     };
-    match source.head(id).await {
-        Ok(Some(stored)) => Ok(Extent::read(&source.archive, id, &stored.head).await?.0),
-        Ok(None) => Err(unusable("missing")),
-        Err(Failure::Corrupt(_)) => Err(unusable("corrupt")),
-        Err(failure) => Err(failure),
+    let found = source.examine(id, Duration::ZERO).await?;
+    if let Some(loss) = found.loss {
+        return Err(unusable(loss));
     }
+    if let Some(piece) = found.rebuilt.iter().flat_map(|rebuilt| &rebuilt.unwritten).next() {
+        return Err(unusable(&format!("without the offsets {}", text_of(&piece.offsets))));
+    }
+    let (extent, _) = Extent::read(&source.archive, id, found.head()).await?;
+    let name = format!("{topic}-{}", id.partition);
+    let lost_tail = source.holdings.lost_tail(id, found.head());
+    let lost_tail = lost_tail.map(|offsets| format!("{name}: {}", text_of(&offsets)));
+    let rebuilt = found.rebuilt.map(|rebuilt| (name, rebuilt.head));
+    Ok(Extent { lost_tail, rebuilt, ..extent })
 }
