@@ -19,6 +19,7 @@ pub(crate) mod lookup;
 pub(crate) mod maintenance;
 pub(crate) mod metrics;
 pub(crate) mod purged_input;
+mod reader;
 pub(crate) mod reads;
 pub mod restore;
 mod sole_process;

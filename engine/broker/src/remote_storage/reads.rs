@@ -2,9 +2,12 @@
 //!
 //! A fetch reads only the cache. On a miss it gets nothing for that partition, and a download
 //! starts that belongs to the shard and wakes the partition's fetches. Cold partitions therefore
-//! load in parallel, hot ones never wait, and a download outlives its fetch.
+//! load in parallel, and hot ones never wait. A download that waits for memory or for the throttle
+//! ends when no fetch asks for it any more. A request that has been sent completes, so that a consumer
+//! that fetches rarely still advances.
 
 use crate::partitions::hosted_partition::HostedPartition;
+use crate::remote_storage::reader::Reader;
 use crate::shard::shard::Shard;
 use config::logging::event;
 use model::{ErrorCode, Offset, TopicPartition};
@@ -97,16 +100,22 @@ pub(crate) fn read_cached(
 fn request(shard: &Shard, id: TopicPartition, offset: Offset) -> Result<(), ErrorCode> {
     let mut requested = shard.remote.requested.borrow_mut();
     match requested.get(&(id, offset)) {
-        Some(Some(_)) => return Err(ErrorCode::KafkaStorageError),
-        None if requested.len() < REQUESTED_MAX => _ = requested.insert((id, offset), None),
-        _ => return Ok(()),
+        Some(None) => return Err(ErrorCode::KafkaStorageError),
+        None if requested.len() >= REQUESTED_MAX => return Ok(()),
+        _ => {}
+    }
+    if requested.insert((id, offset), Some(clock::now())).is_some() {
+        return Ok(());
     }
     let shard = shard.rc();
     spawn(async move {
-        let failure = load(&shard, id, offset).await.err();
+        let failure = load_for(&shard, id, offset, Reader::Fetch(offset)).await.err();
+        let failure = failure.filter(|failure| {
+            !matches!(failure, Failure::Ended) || !Reader::has_left(&shard, id, offset)
+        });
         if let Some(failure) = &failure {
             report(&shard, id, offset, failure);
-            shard.remote.requested.borrow_mut().insert((id, offset), Some(clock::now() + RETRY));
+            shard.remote.requested.borrow_mut().insert((id, offset), None);
         }
         shard.replica(id).inspect(|hosted| hosted.wake_all(&*shard));
         if failure.is_some() {
@@ -129,15 +138,11 @@ pub(super) fn report(shard: &Shard, id: TopicPartition, offset: Offset, failure:
     }
 }
 
-fn is_named(head: &Head, entry: &Entry) -> bool {
-    head.entry_at(entry.base()).is_some_and(|named| named.name == entry.name)
-}
-
 /// Remembers a head object (the partition's manifest in the bucket) that was read or written, and
 /// drops the cached chunks of the data objects that it no longer lists.
 pub(super) fn see(shard: &Shard, hosted: &HostedPartition, head: &Rc<Head>) {
     if let Some(before) = hosted.tier.head().filter(|before| before.sequence < head.sequence) {
-        let replaced = before.entries.iter().filter(|entry| !is_named(head, entry));
+        let replaced = before.entries.iter().filter(|entry| !head.names(entry.name));
         replaced.for_each(|entry| shard.remote.cache.forget(hosted.id, entry));
     }
     hosted.tier.see(head);
@@ -184,15 +189,24 @@ pub(crate) async fn load(
     id: TopicPartition,
     offset: Offset,
 ) -> Result<Rc<CachedChunk>, Failure> {
+    load_for(shard, id, offset, Reader::Task).await
+}
+
+async fn load_for(
+    shard: &Rc<Shard>,
+    id: TopicPartition,
+    offset: Offset,
+    reader: Reader,
+) -> Result<Rc<CachedChunk>, Failure> {
     if let Some(chunk) = shard.remote.cache.find(id, offset) {
         return Ok(chunk);
     }
     let known = head(shard, id, |head| offset < head.end).await?;
-    match Box::pin(load_by(shard, id, offset, &known)).await {
+    match Box::pin(load_by(shard, id, offset, &known, reader)).await {
         // Compaction or a repair may have replaced the object.
         Err(failure) if failure.is_lost_object() => {
             let newer = head(shard, id, |head| head.sequence > known.sequence).await?;
-            Box::pin(load_by(shard, id, offset, &newer)).await
+            Box::pin(load_by(shard, id, offset, &newer, reader)).await
         }
         loaded => loaded,
     }
@@ -203,6 +217,7 @@ async fn load_by(
     id: TopicPartition,
     offset: Offset,
     head: &Head,
+    reader: Reader,
 ) -> Result<Rc<CachedChunk>, Failure> {
     let entry = head.entry_at(offset).ok_or_else(|| {
         Failure::Mismatch(format!(
@@ -211,7 +226,7 @@ async fn load_by(
         ))
     })?;
     if is_small(shard, entry) {
-        load_small(shard, id, (head, entry), 1).await?;
+        load_small(shard, id, (head, entry), reader).await?;
     }
     let (footer, cache) = (footer(shard, id, entry).await?, &shard.remote.cache);
     let chunk = &footer.chunks[footer.chunk_index(offset)];
@@ -220,12 +235,12 @@ async fn load_by(
             return Ok(cached);
         }
         let Some(mut download) = cache.begin(id, chunk) else {
-            cache.until_settled(id, chunk).await;
+            reader.wait(shard, id, cache.until_settled(id, chunk)).await?;
             continue;
         };
-        download.reserve(chunk).await;
+        reader.wait(shard, id, download.reserve(chunk)).await?;
         let wanted = vec![(download, *chunk)];
-        let loaded = fetch(shard, id, (head, entry, &footer), wanted, 1).await?.pop();
+        let loaded = fetch(shard, id, (head, entry, &footer), wanted, reader).await?.pop();
         return loaded.ok_or(Failure::Ended)?;
     }
 }
@@ -240,14 +255,14 @@ async fn load_small(
     shard: &Rc<Shard>,
     id: TopicPartition,
     (head, entry): (&Head, &Entry),
-    window: usize,
+    reader: Reader,
 ) -> Result<(), Failure> {
     let (cache, turn) = (&shard.remote.cache, shard.remote.reading.take((id, Some(entry.name))));
     turn.wait().await;
     if cache.footer(id, entry.name).is_some() {
         return Ok(());
     }
-    begin_download(shard, entry.data_bytes as usize).await;
+    reader.wait(shard, id, begin_download(shard, entry.data_bytes as usize)).await?;
     let (footer, data) = shard.remote.readable().await?.whole(id, entry).await?;
     let footer = Rc::new(footer);
     let (key, shards) = ((id, entry.name), shard.routes.active_shards());
@@ -258,7 +273,7 @@ async fn load_small(
         let mut download = cache.begin(id, chunk).filter(|_| chunk.matches(&bytes))?;
         download.try_reserve(chunk).then_some(((download, *chunk), Ok(bytes)))
     };
-    complete(shard, id, (head, entry, &footer), footer.chunks.iter().filter_map(reserve), window);
+    complete(shard, id, (head, entry, &footer), footer.chunks.iter().filter_map(reserve), reader);
     Ok(())
 }
 
@@ -277,12 +292,13 @@ async fn fetch(
     id: TopicPartition,
     (head, entry, footer): (&Head, &Entry, &Footer),
     wanted: Vec<(Download, Chunk)>,
-    window: usize,
+    reader: Reader,
 ) -> Result<Vec<Result<Rc<CachedChunk>, Failure>>, Failure> {
     let chunks: Vec<Chunk> = wanted.iter().map(|(_, chunk)| *chunk).collect();
-    begin_download(shard, chunks.iter().map(|chunk| chunk.bytes as usize).sum()).await;
+    let bytes = chunks.iter().map(|chunk| chunk.bytes as usize).sum();
+    reader.wait(shard, id, begin_download(shard, bytes)).await?;
     let parts = shard.remote.readable().await?.chunks(id, entry, &chunks).await?;
-    Ok(complete(shard, id, (head, entry, footer), wanted.into_iter().zip(parts), window))
+    Ok(complete(shard, id, (head, entry, footer), wanted.into_iter().zip(parts), reader))
 }
 
 /// Puts downloaded chunks into the cache.
@@ -291,7 +307,7 @@ fn complete(
     id: TopicPartition,
     (head, entry, footer): (&Head, &Entry, &Footer),
     parts: impl Iterator<Item = ((Download, Chunk), Result<SharedBytes, Failure>)>,
-    window: usize,
+    reader: Reader,
 ) -> Vec<Result<Rc<CachedChunk>, Failure>> {
     if !shard.remote.trims_cache.replace(true) {
         spawn(trim_cache(Rc::clone(shard)));
@@ -300,12 +316,12 @@ fn complete(
         |((download, chunk), bytes): ((Download, Chunk), Result<SharedBytes, Failure>)| {
             let all = footer.aborted.iter().chain(&head.aborted);
             let aborted = all.filter(|one| one.first < chunk.end && one.last >= chunk.base);
-            Ok(download.complete(bytes?, aborted.copied().collect(), window))
+            Ok(download.complete(bytes?, aborted.copied().collect(), reader.window()))
         };
     let loaded = parts.map(complete).collect();
     // Compaction may have replaced the object during the download.
     let newest = shard.replica(id).and_then(|hosted| hosted.tier.head());
-    if newest.is_some_and(|newest| !is_named(&newest, entry)) {
+    if newest.is_some_and(|newest| !newest.names(entry.name)) {
         shard.remote.cache.forget(id, entry);
     }
     loaded
@@ -316,6 +332,7 @@ fn complete(
 async fn read_ahead(shard: Rc<Shard>, id: TopicPartition, from: Offset, window: usize) {
     let known = |hosted: Rc<HostedPartition>| Some((hosted.tier.head()?, hosted.log.log_start()));
     let Some((head, local_start)) = shard.replica(id).and_then(known) else { return };
+    let reader = Reader::Ahead(window);
     let (mut left, is_wide) = (window, window >= 2 * CHUNKS_PER_REQUEST);
     for entry in head.entries_from(from).iter().take_while(|entry| entry.base() < local_start) {
         // With a wide window the next footer is loaded early, so that downloads never wait for it.
@@ -329,7 +346,7 @@ async fn read_ahead(shard: Rc<Shard>, id: TopicPartition, from: Offset, window: 
             left -= 1;
             if !shard.remote.reading.has_queue(&(id, Some(entry.name))) {
                 let (shard, head, entry) = (Rc::clone(&shard), Rc::clone(&head), *entry);
-                spawn(async move { drop(load_small(&shard, id, (&head, &entry), window).await) });
+                spawn(async move { drop(load_small(&shard, id, (&head, &entry), reader).await) });
             }
             continue;
         }
@@ -361,7 +378,7 @@ async fn read_ahead(shard: Rc<Shard>, id: TopicPartition, from: Offset, window: 
             let (shard, head, entry, footer) =
                 (Rc::clone(&shard), Rc::clone(&head), *entry, Rc::clone(&footer));
             spawn(
-                async move { drop(fetch(&shard, id, (&head, &entry, &footer), run, window).await) },
+                async move { drop(fetch(&shard, id, (&head, &entry, &footer), run, reader).await) },
             );
         }
     }

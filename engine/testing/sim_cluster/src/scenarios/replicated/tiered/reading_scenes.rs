@@ -130,13 +130,15 @@ fn read_after_abandoned_downloads(seed: u64) {
             }
         }
     });
-    assert!(waited < Duration::from_secs(3), "abandoned downloads delayed a reader by {waited:?}");
+    assert!(
+        waited < Duration::from_millis(1_500),
+        "abandoned downloads delayed a reader by {waited:?}"
+    );
 }
 
-/// Every seed fails while the fault is open, so only the recorded seed runs.
 #[test]
-fn abandoned_downloads_scenario_ends_as_recorded_in_the_failed_seeds() {
-    run_seeds("abandoned_downloads", 0, read_after_abandoned_downloads, |(), ()| ());
+fn abandoned_downloads_end_and_do_not_delay_another_reader() {
+    run_seeds("abandoned_downloads", 1, read_after_abandoned_downloads, |(), ()| ());
 }
 
 #[test]
