@@ -73,7 +73,31 @@ async fn checks(cluster: &mut Cluster) -> Result<Vec<Check>, String> {
     checks.extend(
         balance_checks::run(cluster, partitions, unreachable.is_empty()).await.map(of_metadata),
     );
+    checks.extend(tiering_check(&disks));
     Ok(checks)
+}
+
+/// Returns `None` for a cluster without an object store.
+fn tiering_check(responses: &disk_checks::Responses) -> Option<Check> {
+    responses.values().flatten().find(|response| response.has_store)?;
+    let (mut paused, mut cause, mut unknown) = (Vec::new(), None, None);
+    for (id, response) in responses {
+        match response {
+            Ok(response) if response.tiering_pause.is_empty() => {}
+            Ok(response) => {
+                paused.push(format!("paused on broker {id}"));
+                cause.get_or_insert(response.tiering_pause.as_str());
+            }
+            Err(why) => unknown = Some(format!("broker {id} was not checked: {why}")),
+        }
+    }
+    let check = Check::of(
+        "tiered-storage",
+        &paused,
+        "no conflict with the store is known".into(),
+        cause.unwrap_or_default(),
+    );
+    Some(check.unless_unknown(unknown))
 }
 
 fn controller_check(controller: Controller) -> Check {

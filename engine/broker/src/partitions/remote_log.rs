@@ -67,6 +67,8 @@ pub(crate) struct LeaderState {
     /// manifest), each with the time at which it will be deleted from the bucket.
     pub(crate) retired: VecDeque<(Nanos, ObjectName)>,
     pub(crate) sweep_at: Nanos,
+    /// The last sweep kept an orphan that continues the log up to this offset.
+    pub(crate) orphans_end: Option<Offset>,
 }
 
 /// What a replica knows from its local files about its log's relation to the bucket, before it has
@@ -124,6 +126,9 @@ pub(crate) struct Tier {
     pub(crate) retry: Cell<(Nanos, Duration)>,
     /// The last leader epoch in which this replica has compared its log with the bucket.
     pub(crate) compared_in: Cell<Option<LeaderEpoch>>,
+    /// The number of the broker's comparison with the store, and the leader epoch, in which this
+    /// replica last read its head.
+    pub(crate) head_read_in: Cell<(u64, LeaderEpoch)>,
     /// When a follower of a compacted topic next reads how far its leader has compacted.
     pub(crate) next_head_read: Cell<Nanos>,
     /// The base offset of a lost object that the leader can upload again from its log.

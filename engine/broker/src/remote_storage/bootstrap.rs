@@ -99,7 +99,8 @@ pub(super) async fn reconcile(
     hosted: &Rc<HostedPartition>,
     epoch: LeaderEpoch,
 ) -> Result<(), Failure> {
-    let (archive, id, log_end) = (shard.remote.archive().await?, hosted.id, hosted.log.log_end());
+    let (archive, id, log_end) =
+        (shard.remote.despite_pause().await?, hosted.id, hosted.log.log_end());
     let writer = Writer { generation: archive.generation, epoch, token: shard.node.remote.token() };
     let stored = archive.head(id).await?;
     let mut head = Head::clone(&stored.head);

@@ -10,7 +10,7 @@ use config::logging::info;
 use metadata::image::TopicImage;
 use model::{Offset, Retention};
 use remote_storage::Head;
-use remote_storage::failure::Failure;
+use remote_storage::failure::{Failure, unless_lost};
 use remote_storage::objects::Archive;
 use runtime::clock;
 use std::time::Duration;
@@ -41,11 +41,11 @@ async fn check_objects(
 ) -> Result<(), Failure> {
     let local_start = hosted.log.log_start();
     for entry in head.entries_from(local_start).iter().take_while(|entry| entry.base() < end) {
-        let Err(failure) = archive.footer(hosted.id, entry).await else { continue };
-        if !failure.is_lost_object() {
-            return Err(failure);
-        }
         let is_local = entry.base().max(hosted.log_start()) >= local_start;
+        let hides_records = entry.name.is_filler() && is_local && hosted.role() == Role::Leader;
+        if !hides_records && unless_lost(archive.footer(hosted.id, entry).await)?.is_some() {
+            continue;
+        }
         hosted.tier.lost_object.set(Some(entry.base()).filter(|_| is_local));
         let remedy =
             if is_local { "the leader uploads it again" } else { "run `weir remote repair`" };
@@ -120,6 +120,7 @@ pub(super) async fn evict(
     if !shard.is_tiered(hosted.id) {
         return Ok(true);
     }
+    shard.node.remote.pause.check()?;
     hosted.evict(end).await?;
     info!("Evicted tiered segments.", partition = hosted.name, local_log_start_offset = end);
     Ok(true)

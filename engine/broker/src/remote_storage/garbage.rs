@@ -1,5 +1,5 @@
 //! Applies retention to the bucket, and deletes the objects that their partition's head object (its
-//! manifest in the bucket) does not list.
+//! manifest in the bucket) supersedes.
 //!
 //! The order is: raise the log start offset, wait until the ISR has it, replace the head object,
 //! and delete later. A deposed leader cannot pass the second step, because its followers no longer
@@ -11,8 +11,10 @@ use config::logging::info;
 use metadata::image::TopicImage;
 use model::Retention;
 use remote_storage::failure::Failure;
-use remote_storage::{Head, ObjectName, PartitionKey};
+use remote_storage::holdings::Holdings;
+use remote_storage::{Head, ObjectName};
 use runtime::clock;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
@@ -76,6 +78,7 @@ pub(super) async fn clear(leader: &mut Leadership<'_>) -> Result<(), Failure> {
     leader.claim().await?;
     let mut head = Head::clone(&leader.head());
     head.start_at(head.end);
+    leader.sweep_soon();
     leader.commit(head).await
 }
 
@@ -94,48 +97,63 @@ async fn delete(
 
 /// Deletes the objects that were removed from the partition's manifest in the bucket, once their
 /// deletion delay has passed. If a sweep is due, it also finds and deletes orphaned objects.
-pub(super) async fn collect(leader: &mut Leadership<'_>) -> Result<(), Failure> {
+/// `is_disabled` says that the user has turned tiering off, and has asked to delete the objects.
+pub(super) async fn collect(leader: &mut Leadership<'_>, is_disabled: bool) -> Result<(), Failure> {
     let now = clock::now();
     let count = leader.state.retired.partition_point(|(due, _)| *due <= now);
     delete(leader, leader.state.retired.iter().take(count).map(|(_, name)| *name)).await?;
     leader.state.retired.drain(..count);
     if now >= leader.state.sweep_at {
-        sweep(leader).await?;
+        Box::pin(sweep(leader, is_disabled)).await?;
         leader.state.sweep_at = now + SWEEP_INTERVAL;
     }
     Ok(())
 }
 
-/// Lists the partition's objects in the bucket, and deletes the orphans that failed uploads and
-/// earlier leaders have left behind.
-async fn sweep(leader: &mut Leadership<'_>) -> Result<(), Failure> {
-    let layout = leader.archive.layout.clone();
-    let listed = leader.archive.bucket.list(&layout.partition_prefix(leader.hosted.id)).await?;
-    let objects = listed.iter().filter_map(|object| match layout.parse(&object.key)? {
-        (_, PartitionKey::Object(name)) => Some(name),
-        (_, PartitionKey::Head) => None,
-    });
+/// Deletes the orphans that failed uploads and earlier leaders have left behind. The head may be
+/// outdated, so an orphan stays if it continues the log or has records that no listed object has.
+async fn sweep(leader: &mut Leadership<'_>, is_disabled: bool) -> Result<(), Failure> {
+    let (archive, id) = (std::rc::Rc::clone(&leader.archive), leader.hosted.id);
+    let listing = archive.listing(id).await?;
+    leader.refresh().await?;
     let (head, retired) = (leader.head(), &leader.state.retired);
-    let retired: std::collections::BTreeSet<_> = retired.iter().map(|(_, name)| *name).collect();
-    let is_named =
-        |name: &ObjectName| head.entry_at(name.base).is_some_and(|one| one.name == *name);
-    let unnamed: Vec<_> =
-        objects.filter(|name| !is_named(name) && !retired.contains(name)).collect();
-    if unnamed.is_empty() {
+    let retired: BTreeSet<_> = retired.iter().map(|(_, name)| *name).collect();
+    let orphans =
+        Vec::from_iter(listing.orphans(&head).filter(|(name, _)| !retired.contains(name)));
+    if orphans.is_empty() {
         return Ok(());
     }
     // Objects without a manifest mean that it was lost, and they may be the only records left.
     if head.sequence == 0 {
-        leader.read().await?;
-        if leader.head().sequence == 0 {
-            let key = layout.head(leader.hosted.id);
-            return Err(Failure::Mismatch(format!(
-                "the partition has objects, but {key} is missing"
-            )));
+        let key = archive.layout.head(id);
+        return Err(Failure::Mismatch(format!(
+            "the partition has objects, but {key} is missing; run `weir remote repair`"
+        )));
+    }
+    let restores = match orphans.iter().any(|(name, _)| name.generation < archive.generation) {
+        true => Holdings::of_restores(&archive).await?,
+        false => Holdings::default(),
+    };
+    let mut garbage = Vec::new();
+    for (name, size) in orphans {
+        let entry = archive.entry_of(id, name, size).await?;
+        let offsets = entry.map_or(name.base..name.base.plus(1), |entry| entry.offsets());
+        let is_discarded = is_disabled && head.entries.is_empty()
+            || entry.is_some_and(|entry| restores.is_dropped(id, &entry));
+        if is_discarded || head.supersedes(&offsets, |entry| listing.has(entry)) {
+            garbage.push(name);
+        } else if offsets.end > head.end {
+            leader.state.orphans_end = leader.state.orphans_end.max(Some(offsets.end));
         }
+    }
+    if garbage.is_empty() {
+        return Ok(());
     }
     // Until this leader has written the manifest, a write in flight may still list these objects.
     leader.claim().await?;
-    let head = leader.head();
-    delete(leader, unnamed.into_iter().filter(|name| head.is_garbage(*name))).await
+    let claimed = leader.head();
+    if claimed.entries != head.entries {
+        return Err(Failure::Ended);
+    }
+    delete(leader, garbage.into_iter().filter(|name| claimed.is_garbage(*name))).await
 }

@@ -89,12 +89,11 @@ impl Leadership<'_> {
         let (head, hosted) = (&stored.head, self.hosted);
         let (local_start, is_start_missing) =
             (hosted.log.log_start(), hosted.tier.recorded.get().is_start_missing);
-        let is_continued = !head.entries.is_empty() && head.end >= local_start;
-        let deleted = if is_start_missing && !is_continued {
-            local_start
-        } else {
-            head.start.min(local_start)
+        let is_new = is_start_missing && head.entries.is_empty() && {
+            let listing = self.archive.listing(hosted.id).await?;
+            listing.0.keys().all(|name| name.base < head.start)
         };
+        let deleted = if is_new { local_start } else { head.start.min(local_start) };
         if is_start_missing && deleted < local_start {
             warning!(
                 "The file `remote` is missing; the log start offset is taken from the bucket.",
@@ -109,7 +108,21 @@ impl Leadership<'_> {
             hosted.record_start().await?;
         }
         agreement::check(self.shard, hosted, head).await?;
+        // A repair or an older head may list objects again that await their deletion.
+        self.state.retired.retain(|(_, name)| !head.names(*name));
         self.set(stored);
+        Ok(())
+    }
+
+    /// Reads the head again, and keeps the claim if it is unchanged. Otherwise it ends the round,
+    /// because a compaction pass depends on the earlier head.
+    pub(super) async fn refresh(&mut self) -> Result<(), Failure> {
+        let (before, was_claimed) = (self.state.stored.take(), self.state.is_claimed);
+        self.read().await?;
+        if before.is_some_and(|before| before.head != self.head()) {
+            return Err(Failure::Ended);
+        }
+        self.state.is_claimed = was_claimed;
         Ok(())
     }
 
@@ -139,6 +152,9 @@ impl Leadership<'_> {
         self.state
             .retired
             .extend(names.filter(|name| head.is_garbage(*name)).map(|name| (due, name)));
+        if self.state.orphans_end.take_if(|end| *end <= head.end).is_some() {
+            self.sweep_soon();
+        }
         Ok(())
     }
 

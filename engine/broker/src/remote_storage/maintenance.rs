@@ -5,8 +5,8 @@ use crate::partitions::remote_log::{LeaderState, Stall, TierStatus};
 use crate::remote_storage::compaction::Compaction;
 use crate::remote_storage::leader::Leadership;
 use crate::remote_storage::{
-    bootstrap, compaction, disabling, eviction, garbage, identity, sole_process, topic_deletion,
-    upload,
+    bootstrap, compaction, disabling, eviction, garbage, identity, reads, rollback, sole_process,
+    topic_deletion, upload,
 };
 use crate::shard::partition_watch::PartitionWatch;
 use crate::shard::shard::Shard;
@@ -26,6 +26,8 @@ use std::time::Duration;
 const CONCURRENCY: usize = 16;
 /// The backoff after failures grows to this many task intervals.
 const BACKOFF_INTERVALS_MAX: u32 = 6;
+/// After a start, a leader's round waits at most this long for the broker to read the checkpoint.
+const CHECKPOINT_WAIT: Duration = Duration::from_secs(1);
 
 /// Work that a replica must finish before it can follow or lead. It does not queue behind uploads.
 #[derive(Clone, Copy)]
@@ -43,6 +45,7 @@ pub(crate) fn start(shard: &Rc<Shard>) {
     spawn(schedule(Rc::clone(shard)));
     if shard.id() == 0 {
         spawn(identity::establish(Rc::clone(shard)));
+        spawn(rollback::watch(Rc::clone(shard)));
         spawn(sole_process::watch(Rc::clone(shard)));
         spawn(topic_deletion::purge_periodically(Rc::clone(shard)));
     }
@@ -185,6 +188,8 @@ async fn run_routine(shard: Rc<Shard>, hosted: Weak<HostedPartition>, slots: Rc<
 fn settle(shard: &Shard, hosted: &HostedPartition, result: Result<bool, Failure>) {
     let (tier, interval) = (&hosted.tier, shard.node.config.remote.task_interval);
     let backoff = match result {
+        // A pause of all tiering costs no requests, and should end for all partitions at once.
+        Err(Failure::Foreign(_)) => interval / 2,
         Ok(true) | Err(Failure::Ended) => Duration::ZERO,
         _ => (tier.retry.get().1 * 2).clamp(interval, interval * BACKOFF_INTERVALS_MAX),
     };
@@ -256,6 +261,11 @@ async fn maintain(
             .tier
             .status
             .set(TierStatus { stall: hosted.tier.status.get().stall, ..Default::default() });
+        let comparison = shard.node.remote.pause.comparison.load(Relaxed);
+        if hosted.tier.head_read_in.get().0 != comparison && hosted.tier.head().is_some() {
+            reads::head(shard, hosted.id, |_| false).await?;
+        }
+        hosted.tier.head_read_in.set((comparison, LeaderEpoch(-1)));
     }
     if !rules.is_enabled || hosted.log.log_end() == Offset::ZERO {
         return Ok(true);
@@ -274,8 +284,31 @@ fn new_state(shard: &Shard, epoch: LeaderEpoch) -> Box<LeaderState> {
         settled: None,
         starts: VecDeque::new(),
         retired: VecDeque::new(),
+        orphans_end: None,
         sweep_at: clock::now() + shard.node.config.remote.delete_delay,
     })
+}
+
+/// Compares the leader's log with its head if that is due, which it also does during a pause.
+async fn compare(leader: &mut Leadership<'_>) -> Result<(), Failure> {
+    let (pause, hosted) = (&leader.shard.node.remote.pause, leader.hosted);
+    let started = clock::now();
+    while pause.comparison.load(Relaxed) == 0 {
+        if pause.findings().verdict.is_some() || clock::now() >= started + CHECKPOINT_WAIT {
+            return Err(pause.check().err().unwrap_or(Failure::Ended));
+        }
+        timer::sleep(CHECKPOINT_WAIT / 100).await;
+    }
+    let current = (pause.comparison.load(Relaxed), leader.state.epoch);
+    let is_known = leader.state.stored.is_some() && hosted.tier.head_read_in.get() == current;
+    if is_known && !pause.findings().conflicts.contains_key(&hosted.id) {
+        return Ok(());
+    }
+    let result = leader.refresh().await;
+    if !matches!(result, Err(Failure::Store(_) | Failure::Foreign(_))) {
+        hosted.tier.head_read_in.set(current);
+    }
+    result
 }
 
 async fn lead(
@@ -286,20 +319,19 @@ async fn lead(
     has_more: &mut bool,
     compaction: &mut Compaction,
 ) -> Result<(), Failure> {
-    let (rules, mut is_unneeded) = (&topic.tiering, false);
+    let (rules, mut is_unneeded) = (&topic.tiering, Ok(false));
     if !rules.is_enabled {
         let has_objects = hosted.tier.head().is_some_and(|head| !head.entries.is_empty());
         if rules.deletes_on_disable && (has_objects || shard.lacks_local_records(hosted)) {
-            is_unneeded = Box::pin(disabling::delete_remote_records(shard, hosted, topic)).await?;
+            is_unneeded = Box::pin(disabling::delete_remote_records(shard, hosted, topic)).await;
         }
     }
-    let archive = shard.remote.archive().await?;
+    let archive = shard.remote.despite_pause().await?;
     let leader = &mut Leadership { shard, hosted, archive, state };
     let round = async {
-        if leader.state.stored.is_none() {
-            leader.read().await?;
-        }
-        if is_unneeded && leader.may_delete() {
+        compare(leader).await?;
+        shard.node.remote.pause.check()?;
+        if is_unneeded? && leader.may_delete() {
             garbage::clear(leader).await?;
         }
         garbage::apply_retention(leader, topic.retention).await?;
@@ -318,7 +350,7 @@ async fn lead(
         if let Some(cleaning) = topic.compaction.filter(|_| rules.is_enabled) {
             Box::pin(compaction::compact_if_due(leader, cleaning, compaction)).await?;
         }
-        garbage::collect(leader).await
+        garbage::collect(leader, !rules.is_enabled && rules.deletes_on_disable).await
     };
     let result = round.await;
     if result.is_err() {

@@ -22,6 +22,7 @@ pub(crate) mod purged_input;
 mod reader;
 pub(crate) mod reads;
 pub mod restore;
+mod rollback;
 mod sole_process;
 pub(crate) mod state_snapshots;
 pub(crate) mod topic_deletion;

@@ -190,6 +190,8 @@ async fn mark_noted(shard: &Shard) -> Result<(), Failure> {
 async fn review(shard: &Shard) -> Result<(), Failure> {
     let config = &shard.node.config.remote;
     let archive = shard.remote.owned(clock::now()).await?;
+    // A broker from a backup still has the topics that were deleted later.
+    shard.node.remote.pause.check()?;
     let prefix = archive.layout.trash_prefix();
     for object in archive.bucket.list(&prefix).await? {
         let Some(id) = object.key.strip_prefix(&prefix).and_then(TopicId::parse) else { continue };
@@ -248,6 +250,9 @@ async fn purge(shard: &Shard, topic: TopicId, marks: bool) -> Result<bool, Failu
         if !objects.is_empty() {
             archive.bucket.delete(&objects).await?;
         }
+    }
+    if marks {
+        archive.bucket.delete(&[archive.layout.description(topic)]).await?;
     }
     if count > 0 {
         info!("Removed the objects of a deleted topic.", topic_id = topic, objects = count);

@@ -15,6 +15,7 @@ use remote_storage::builder::{NewObject, ObjectBuilder, header_crc};
 use remote_storage::failure::Failure;
 use remote_storage::{Chunk, Head};
 use runtime::{Slice, clock};
+use std::sync::atomic::Ordering::Relaxed;
 
 const READ_BYTES: usize = 1024 * 1024;
 /// One update of the partition's manifest in the bucket adds at most this many objects, unless more
@@ -205,6 +206,7 @@ async fn upload(leader: &mut Leadership<'_>, mut head: Head, plan: &Due) -> Resu
         return Ok(false);
     }
     leader.commit(head).await?;
+    leader.shard.node.remote.pause.has_uploaded.store(true, Relaxed);
     leader.hosted.tier.report(|status| (status.due_since, status.stall) = (None, None));
     log_at!(
         Debug,

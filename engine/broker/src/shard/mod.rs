@@ -33,6 +33,7 @@ pub(crate) mod security_watch;
 pub(crate) mod share_sessions;
 pub(crate) mod shared_partition;
 pub(crate) mod store_identity;
+pub(crate) mod tiering_pause;
 pub(crate) mod transit;
 pub(crate) mod verification;
 // The module has the name of the type that it defines.

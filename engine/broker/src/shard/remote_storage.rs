@@ -5,6 +5,7 @@
 
 use crate::fetch::throttle::Throttle;
 use crate::shard::store_identity::{self, StoreIdentity};
+use crate::shard::tiering_pause::TieringPause;
 use crate::shard::transit::{Transit, TransitNode};
 use config::Config;
 use config::logging::{info, warning};
@@ -51,6 +52,7 @@ pub(crate) struct RemoteNode {
     /// `store` is then a local directory.
     source: Option<Arc<Store>>,
     pub(crate) identity: StoreIdentity,
+    pub(crate) pause: TieringPause,
     /// Set when another process has written to the bucket as this broker. This process then stops
     /// its uploads and deletions.
     pub(crate) is_clone: AtomicBool,
@@ -90,8 +92,8 @@ pub(crate) struct Remote {
     opening: Rc<Turns<()>>,
     pub(crate) cache: Rc<ChunkCache>,
     pub(crate) trims_cache: Cell<bool>,
-    /// The offsets that fetches wait for. After a failure, the value is the time of the next
-    /// attempt.
+    /// The offsets that fetches wait for, each with the time of its last request. After a failure,
+    /// the value is `None` until the next attempt.
     pub(crate) requested: RefCell<BTreeMap<(TopicPartition, Offset), Option<Nanos>>>,
     /// Locks that make concurrent readers of one partition manifest (no object name) or of one
     /// object's footer wait for the first reader's download.
@@ -134,6 +136,7 @@ impl RemoteNode {
             store,
             source,
             identity: StoreIdentity::default(),
+            pause: TieringPause::default(),
             is_clone: AtomicBool::new(false),
             is_sole: AtomicBool::new(false),
             disputed: Mutex::default(),
@@ -189,6 +192,14 @@ impl RemoteNode {
     /// The URL of the store, for messages.
     pub(crate) fn location(&self) -> String {
         self.store.as_ref().map(|store| store.location()).unwrap_or_default()
+    }
+
+    /// Why all tiering is paused until an operator acts, with the remedy.
+    pub(crate) fn pause_reason(&self) -> Option<String> {
+        self.identity.mismatch().or(match self.pause.check() {
+            Err(Failure::Foreign(why)) => Some(why),
+            _ => self.pause.findings().fenced.as_ref().map(Failure::to_string),
+        })
     }
 
     pub(crate) fn disputed(&self) -> MutexGuard<'_, BTreeSet<TopicPartition>> {
@@ -266,9 +277,10 @@ impl Remote {
     pub(crate) async fn exclusive(&self) -> Result<Rc<Archive>, Failure> {
         let started = clock::now();
         loop {
-            let archive = self.archive().await?;
-            if self.node.is_sole.load(Relaxed) {
-                return Ok(archive);
+            match self.archive().await {
+                Ok(archive) if self.node.is_sole.load(Relaxed) => return Ok(archive),
+                Ok(_) | Err(Failure::Ended) => {}
+                Err(failure) => return Err(failure),
             }
             if clock::now() >= started + OWNER_LIFETIME {
                 return Err(Failure::Ended);
@@ -278,8 +290,19 @@ impl Remote {
     }
 
     /// Opens the cluster's directory in the bucket for writing, after a check at or after `since`
-    /// that this cluster owns it. Fails if this process is a clone of another broker.
+    /// that this cluster owns it. Fails if this process is a clone of another broker, or if tiering
+    /// is paused.
     pub(crate) async fn writable(&self, since: Nanos) -> Result<Rc<Archive>, Failure> {
+        let archive = self.unless_clone(since).await?;
+        self.node.pause.check().map(|()| archive)
+    }
+
+    /// Like `archive`, for the work that continues while a rollback pauses tiering.
+    pub(crate) async fn despite_pause(&self) -> Result<Rc<Archive>, Failure> {
+        self.unless_clone(self.recently()).await
+    }
+
+    async fn unless_clone(&self, since: Nanos) -> Result<Rc<Archive>, Failure> {
         if self.node.is_clone.load(Relaxed) {
             return Err(Failure::Fenced(Fenced::Cloned));
         }

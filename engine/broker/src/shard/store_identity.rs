@@ -126,6 +126,11 @@ impl StoreIdentity {
         }
     }
 
+    /// Why the object store is not this cluster's, as it was last logged.
+    pub(crate) fn mismatch(&self) -> Option<String> {
+        self.state().logged.as_ref().map(|(why, _)| why.clone())
+    }
+
     /// Notes a log that starts in the bucket, which proves that the cluster has used a store.
     pub(crate) fn on_evicted_log(&self) {
         self.has_evicted_logs.store(true, Relaxed);

@@ -162,6 +162,9 @@ message! {
         corrupt: Vec<CorruptOffsets> = Vec::new(), 2.. in 10_002,
         // Only with `with_health`: the replicas that the broker cannot serve.
         offline: Vec<DescribableLogDirTopic> = Vec::new(), 2.. in 10_003,
+        // Only with `with_health`: whether the broker has an object store, and why tiering is paused.
+        has_store: bool = false, 2.. in 10_004,
+        tiering_pause: String = String::new(), 2.. in 10_005,
     }
 }
 

@@ -158,9 +158,10 @@ impl<'d> Share<'d> {
         // An object ends with a whole batch. It and the update of its head take a request each.
         let batch_bytes = sent.bytes / sent.batches;
         let objects = uploads * sent.batches / (self.object_bytes / batch_bytes).ceil();
-        let puts = (transit_puts + 2.0 * objects) / load.brokers;
-        // A broker reads a directory's identity around each write, and polls twice per interval.
-        let gets = transit_gets / load.brokers + 2.0 * puts + 2.0 / TASK_INTERVAL_S;
+        let checkpoints = (objects / load.brokers).min(0.5 / TASK_INTERVAL_S);
+        let puts = (transit_puts + 2.0 * objects) / load.brokers + checkpoints;
+        // A broker reads a directory's identity around each write, and polls 2.5 times per interval.
+        let gets = transit_gets / load.brokers + 2.0 * puts + 2.5 / TASK_INTERVAL_S;
         let network = usage.network_in + usage.network_out - usage.from_brokers;
         let cores = usage.cores * (1.0 + uploads * self.design.question.workload.store.upload_cpu);
         let written = usage.disk_bytes + self.zeroed_bytes(&load) * costs.factors.disk_bytes;

@@ -28,14 +28,29 @@ pub(super) struct Captured {
     pub(super) content: Vec<u8>,
 }
 
-/// Copies the metadata that shard 0 sees.
-pub(super) async fn metadata(shard: &Shard) -> Captured {
-    let (node, image) = (&shard.node, shard.image());
+/// How recent a metadata image is.
+pub(super) fn stamp_of(shard: &Shard, image: &MetadataImage) -> Stamp {
+    let node = &shard.node;
     let (epoch, offset) = match node.is_in_cluster() {
         true => (node.cluster.metadata_epoch.load(Ordering::Relaxed), image.features.1),
         false => (node.epoch.0, 0),
     };
-    let stamp = Stamp { generation: 0, is_cluster: node.is_in_cluster(), epoch, offset };
+    Stamp { generation: 0, is_cluster: node.is_in_cluster(), epoch, offset }
+}
+
+/// The cluster's defaults of the topic settings.
+pub(super) fn defaults(shard: &Shard, image: &MetadataImage) -> ClusterEntry {
+    ClusterEntry {
+        dynamic_defaults: dynamic_defaults(image, shard.node.is_in_cluster()),
+        static_defaults: static_defaults(&shard.node.config.set),
+        ..ClusterEntry::default()
+    }
+}
+
+/// Copies the metadata that shard 0 sees.
+pub(super) async fn metadata(shard: &Shard) -> Captured {
+    let (node, image) = (&shard.node, shard.image());
+    let stamp = stamp_of(shard, &image);
     let (mut content, mut slice, mut leader_epoch) = (Vec::new(), Slice::begin(), 0);
     for topic in image.by_name.values() {
         // The epochs of `__transaction_state` can be coordinator epochs, which are far higher.
@@ -66,9 +81,8 @@ pub(super) async fn metadata(shard: &Shard) -> Captured {
     let cluster = ClusterEntry {
         leader_epoch,
         producer_id_mark: producer_id_mark(shard),
-        dynamic_defaults: dynamic_defaults(&image, node.is_in_cluster()),
-        static_defaults: static_defaults(&node.config.set),
         omitted_users: omitted_users.into_iter().collect(),
+        ..defaults(shard, &image)
     };
     put_entry(&mut content, &MetadataEntry::Cluster(cluster));
     Captured { stamp, content }

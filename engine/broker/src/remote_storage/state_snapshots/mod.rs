@@ -5,5 +5,6 @@
 
 mod capture;
 mod commits;
+mod descriptions;
 mod progress;
 pub(crate) mod upload;

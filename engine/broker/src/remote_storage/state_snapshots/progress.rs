@@ -63,7 +63,11 @@ pub(super) async fn publish_periodically(shard: Rc<Shard>) {
 
 impl Publisher {
     async fn round(&mut self, shard: &Rc<Shard>) -> Result<(), Failure> {
-        let (archive, config) = (shard.remote.exclusive().await?, &shard.node.config.remote);
+        let config = &shard.node.config.remote;
+        let (archive, is_paused) = match shard.remote.exclusive().await {
+            Err(Failure::Foreign(_)) => (shard.remote.despite_pause().await?, true),
+            archive => (archive?, false),
+        };
         let (poll, now) = (config.task_interval * QUESTION_INTERVALS, clock::now());
         if now >= self.ask_at {
             let question = archive.bucket.get(&question_key(&archive.layout)).await?;
@@ -71,12 +75,21 @@ impl Publisher {
                 String::from_utf8_lossy(&question.map(|(bytes, _)| bytes).unwrap_or_default())
                     .into_owned();
             if question != self.answer {
+                // A paused broker still runs, but it must not change the published progress.
+                if is_paused {
+                    let key = progress_key(&archive.layout, shard.node.id());
+                    let stored = read_own(&archive, &key).await?;
+                    self.write(shard, &archive, &stored, question.clone()).await?;
+                }
                 (self.answer, self.publish_at) = (question, now);
             }
             self.ask_at = now + poll;
         }
+        if is_paused {
+            return Ok(());
+        }
         let is_due = now >= self.publish_at;
-        if is_due || shard.image().topic(TRANSACTIONS_TOPIC).is_some() {
+        if is_due || deletes_early(shard) || shard.image().topic(TRANSACTIONS_TOPIC).is_some() {
             self.publish(shard, &archive, is_due).await?;
         }
         if now >= self.cut_at {
@@ -103,7 +116,10 @@ impl Publisher {
         let (sampled, cut_ms) = (sample(shard).await, shard.node.remote.cut_ms.load(Relaxed));
         next.retain(|id, known| known.complete_ms > cut_ms || sampled.contains_key(id));
         for (id, progress) in sampled {
-            is_new |= next.get(&id).is_none_or(|known| known.end != progress.end);
+            let start = |one: &Progress| one.head.map_or(0, |(start, _)| start);
+            is_new |= next.get(&id).is_none_or(|known| {
+                known.end != progress.end || deletes_early(shard) && start(known) < start(&progress)
+            });
             let known = next.entry(id).or_insert(progress);
             let complete_ms = progress.complete_ms.max(known.complete_ms);
             *known = Progress { complete_ms, head: progress.head.or(known.head), ..progress };
@@ -111,19 +127,36 @@ impl Publisher {
         if !is_new {
             return Ok(());
         }
-        let poll_ms = (config.task_interval * QUESTION_INTERVALS).as_millis() as u64;
-        let broker = ProgressEntry::Broker { poll_ms, answer: self.answer.clone() };
-        let partitions =
-            next.iter().map(|(id, one)| ProgressEntry::Partition(id.to_string(), *one));
-        let content = content_of([broker].into_iter().chain(partitions));
-        let stamp = Stamp { generation: archive.generation, ..Stamp::default() };
-        self.slot.write(&archive.bucket, &key, (stamp, clock::unix_ms()), &content).await?;
+        self.write(shard, archive, &next, self.answer.clone()).await?;
         self.published = Some(next);
         if is_due {
             self.publish_at = clock::now() + config.cut_interval();
         }
         Ok(())
     }
+
+    async fn write(
+        &mut self,
+        shard: &Shard,
+        archive: &Archive,
+        partitions: &Partitions,
+        answer: String,
+    ) -> Result<(), Failure> {
+        let poll = shard.node.config.remote.task_interval * QUESTION_INTERVALS;
+        let broker = ProgressEntry::Broker { poll_ms: poll.as_millis() as u64, answer };
+        let partitions =
+            partitions.iter().map(|(id, one)| ProgressEntry::Partition(id.to_string(), *one));
+        let content = content_of([broker].into_iter().chain(partitions));
+        let stamp = Stamp { generation: archive.generation, ..Stamp::default() };
+        let key = progress_key(&archive.layout, shard.node.id());
+        self.slot.write(&archive.bucket, &key, (stamp, clock::unix_ms()), &content).await
+    }
+}
+
+/// Whether objects can be deleted before the periodic progress has their partition's new start
+/// offset. A repair needs that offset to tell deleted records from lost ones.
+fn deletes_early(shard: &Shard) -> bool {
+    shard.node.config.remote.delete_delay <= shard.node.config.remote.cut_interval()
 }
 
 /// Reads the upload progress of the partitions that this broker published in the bucket before its

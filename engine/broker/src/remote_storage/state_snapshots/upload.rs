@@ -1,10 +1,11 @@
 //! Decides when this broker uploads which snapshot.
 //!
-//! The unfenced broker with the lowest id uploads the metadata, and the leader of each partition of
-//! `__consumer_offsets` uploads its offsets.
+//! The unfenced broker with the lowest id uploads the metadata and the topics' descriptions, and the
+//! leader of each partition of `__consumer_offsets` uploads its offsets.
 
 use crate::remote_storage::state_snapshots::capture::{self, Captured};
 use crate::remote_storage::state_snapshots::commits::Commits;
+use crate::remote_storage::state_snapshots::descriptions::Descriptions;
 use crate::remote_storage::state_snapshots::progress;
 use crate::shard::shard::Shard;
 use config::logging::warning_of;
@@ -53,6 +54,13 @@ fn note_failing(since_ms: &AtomicI64, is_failing: bool) {
     }
 }
 
+/// Whether the store may have been repaired or replaced since the last call, so that the snapshots
+/// must be read again.
+fn may_have_changed(shard: &Shard, comparison: &mut u64) -> bool {
+    let current = shard.node.remote.pause.comparison.load(Relaxed);
+    std::mem::replace(comparison, current).max(1) < current
+}
+
 async fn write(
     archive: &Archive,
     slot: &mut Slot,
@@ -66,9 +74,14 @@ async fn write(
 async fn upload_metadata(shard: Rc<Shard>) {
     let interval = shard.node.config.remote.snapshot_interval;
     // A weak reference identifies the last uploaded image without keeping it alive.
-    let (mut slot, mut uploaded, mut due_at) = (None::<Slot>, Weak::new(), Nanos(0));
+    let (mut slot, mut uploaded, mut due_at) =
+        (None::<(Slot, Descriptions)>, Weak::new(), Nanos(0));
+    let mut comparison = 0;
     while !shard.is_stopping() {
         let (image, mut pause) = (Arc::downgrade(&shard.image()), POLL.min(interval));
+        if may_have_changed(&shard, &mut comparison) {
+            (slot, due_at) = (None, Nanos(0));
+        }
         if !shard.is_first_broker() {
             (slot, due_at) = (None, Nanos(0));
         } else if clock::now() >= due_at || !image.ptr_eq(&uploaded) {
@@ -76,10 +89,14 @@ async fn upload_metadata(shard: Rc<Shard>) {
                 let archive = shard.remote.exclusive().await?;
                 let (key, captured) =
                     (metadata_key(&archive.layout), capture::metadata(&shard).await);
-                write(&archive, slot.get_or_insert_default(), &key, captured).await
+                let (slot, descriptions) = slot.get_or_insert_default();
+                write(&archive, slot, &key, captured).await?;
+                shard.node.remote.pause.has_uploaded.fetch_or(!image.ptr_eq(&uploaded), Relaxed);
+                descriptions.update(&shard, &archive).await
             };
             match Box::pin(upload).await {
-                Ok(()) => (uploaded, due_at) = (image, clock::now() + interval),
+                Ok(true) => (uploaded, due_at) = (image, clock::now() + interval),
+                Ok(false) => (uploaded, due_at) = (image, clock::now()),
                 Err(failure) => {
                     report(&failure);
                     (pause, due_at) = (RETRY.min(interval), Nanos(0));
@@ -114,7 +131,11 @@ struct Offsets {
 async fn upload_offsets(shard: Rc<Shard>) {
     let config = &shard.node.config.remote;
     let mut all: BTreeMap<TopicPartition, Offsets> = BTreeMap::new();
+    let mut comparison = 0;
     while !shard.is_stopping() {
+        if may_have_changed(&shard, &mut comparison) {
+            all.clear();
+        }
         let led = led_offsets_partitions(&shard);
         all.retain(|id, _| led.binary_search(id).is_ok());
         shard.remote.stored_commits.borrow_mut().retain(|id, _| all.contains_key(id));

@@ -17,10 +17,11 @@ use std::time::Duration;
 /// rounds. It leaves them this number of times as long as its own.
 const OTHERS_EVERY: u32 = 4;
 
-/// Runs on shard 0. It sends no request while no topic has the setting and nothing is left over.
+/// Runs on shard 0. It lists after a start, because an earlier process may have left objects. It then
+/// sends no request while no topic has the setting and nothing is left over.
 pub(crate) async fn run(shard: Rc<Shard>) {
     let age = 6 * Limits::of(&shard.node).delay_max();
-    let (mut may_be_left, mut named, failures) = (false, 0, Failures::default());
+    let (mut may_be_left, mut named, failures) = (true, 0, Failures::default());
     for round in 0_u64.. {
         timer::sleep(age).await;
         if shard.is_stopping() {
@@ -37,6 +38,7 @@ pub(crate) async fn run(shard: Rc<Shard>) {
         }
         match sweep(&shard, age, of_all).await {
             Ok(is_empty) => may_be_left = !(is_empty && of_all),
+            Err(Failure::Foreign(_) | Failure::Fenced(_) | Failure::Ended) => {}
             Err(failure) if failures.on_failure(clock::now(), Duration::ZERO) => warning!(
                 "Failed to delete the objects that carried records to followers; check that the broker may list and delete objects.",
                 error = failure
@@ -48,7 +50,7 @@ pub(crate) async fn run(shard: Rc<Shard>) {
 
 /// Returns whether the listing was empty.
 async fn sweep(shard: &Shard, age: Duration, of_all: bool) -> Result<bool, Failure> {
-    let (archive, me) = (shard.remote.archive().await?, shard.node.id().0);
+    let (archive, me) = (shard.remote.despite_pause().await?, shard.node.id().0);
     let listed =
         archive.bucket.list(&archive.layout.transit_prefix((!of_all).then_some(me))).await?;
     let is_used_up = |key: &String| {

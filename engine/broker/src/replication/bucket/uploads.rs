@@ -135,7 +135,7 @@ pub(crate) async fn supervise(shard: Rc<Shard>) {
             node.is_open.store(false, Relaxed);
             continue;
         }
-        let archive = match shard.remote.archive().await {
+        let archive = match shard.remote.despite_pause().await {
             Ok(archive) => archive,
             Err(failure) => {
                 on_failure(&shard, &failure.to_string());
