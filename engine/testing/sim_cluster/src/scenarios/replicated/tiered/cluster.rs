@@ -13,7 +13,8 @@ use std::cell::RefCell;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
-const STORE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 202)), 9000);
+pub(super) const STORE: SocketAddr =
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 202)), 9000);
 
 /// Broker settings with sizes and intervals so small that a few records go through every stage of
 /// tiered storage, such as upload, local eviction and deletion, within a second.

@@ -7,12 +7,6 @@ use wire::messages::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
 };
 
-impl Stage {
-    fn data_keys(&self) -> Vec<String> {
-        self.store.keys().into_iter().filter(|key| key.ends_with(".data")).collect()
-    }
-}
-
 #[test]
 fn retention_on_a_new_leader_counts_records_that_are_both_local_and_remote_once() {
     let mut stage = Stage::replicated();

@@ -6,7 +6,7 @@ use crate::scenarios::replicated::tiered::stage::{
 };
 use model::BrokerId;
 use object_store::fake::{FakeStore, Fault, Operation};
-use remote_storage::Owner;
+use remote_storage::{ObjectName, Owner};
 use std::time::Duration;
 
 /// The store holds a request for this time, so that the test can act before the response.
@@ -55,22 +55,27 @@ fn manifest_update_whose_response_is_lost_adds_its_data_objects_only_once() {
 }
 
 #[test]
-fn delayed_manifest_update_fails_after_its_data_object_was_deleted_as_an_orphan() {
+fn delayed_manifest_update_fails_after_a_sweep_which_keeps_the_object_that_continues_the_log() {
     let mut stage = Stage::single();
     stage.write_and_upload(6);
     let (before, late) =
         (stage.head(), stage.fail_once(Fault::LandLate(Duration::from_secs(1)), is_head_swap));
     stage.write(1);
     stage.until("a swap", |_| late.borrow().is_some());
-    assert_eq!(stage.orphans().len(), 1);
+    let continuing = stage.orphans();
+    assert_eq!(continuing.len(), 1);
+    let directory = continuing[0].rsplit_once('/').unwrap().0;
+    let superseded = ObjectName { random: 1, ..before.entries[0].name };
+    stage.store.insert(&format!("{directory}/{superseded}"), b"left by a failed upload".to_vec());
     // Stop uploads, so only the orphan cleanup's manifest write can make the delayed update fail.
     stage.run.model().set(TOPIC, "remote.log.copy.disable", "true");
-    stage.until_swept();
+    stage.until("a sweep", |stage| stage.orphans() == continuing);
     assert_eq!(stage.head().entries, before.entries);
     stage.pass(1_200);
     assert_eq!(stage.head().entries, before.entries);
     stage.set("remote.log.copy.disable", "false");
     stage.write_and_upload(6);
+    stage.until_swept();
     stage.check_records(0);
 }
 

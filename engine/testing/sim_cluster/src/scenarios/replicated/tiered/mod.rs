@@ -8,6 +8,8 @@ mod deletion_scenes;
 #[cfg(test)]
 mod fencing_scenes;
 #[cfg(test)]
+mod older_states;
+#[cfg(test)]
 mod operator;
 #[cfg(test)]
 mod operator_scenes;
@@ -17,7 +19,13 @@ mod reading_scenes;
 mod replica_scenes;
 #[cfg(test)]
 mod restored;
+#[cfg(test)]
+mod rollback_scenes;
 pub(crate) mod simulation;
 #[cfg(test)]
 mod stage;
+#[cfg(test)]
+mod standalone;
+#[cfg(test)]
+mod tools;
 pub(crate) mod transit;

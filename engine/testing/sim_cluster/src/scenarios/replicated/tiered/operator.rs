@@ -203,6 +203,21 @@ fn act(stage: &mut Stage, random: &mut Random) {
     }
 }
 
+/// Brings back an older head, prefix or bucket under load, and follows the manual's remedy.
+fn bring_back_and_repair(stage: &mut Stage, random: &mut Random) {
+    let older = stage.store.objects();
+    stage.pass(200 + random.below(1_500));
+    let newer = stage.store.objects();
+    let heads = Vec::from_iter(older.keys().filter(|key| key.ends_with("/head")));
+    let head = heads[random.below(heads.len() as u64) as usize];
+    let prefix = [head, head.strip_suffix("head").unwrap(), ""][random.below(3) as usize];
+    stage.bring_back(&older, prefix);
+    stage.pass(random.below(1_000));
+    stage.copy_missing(&newer);
+    assert_eq!(stage.repair(false), [""; 0], "every object of {prefix:?} is intact");
+    stage.pass(1_000);
+}
+
 /// Runs the random operator actions and restores for one seed. Returns the number of restores that
 /// had some of the first worker's committed transactions, but not all.
 fn run(seed: u64) -> u64 {
@@ -246,6 +261,7 @@ fn run(seed: u64) -> u64 {
         }
         stage.heal_store();
     }
+    bring_back_and_repair(&mut stage, &mut random);
     load.is_over.set(true);
     stage.run.wait("the workers", |run| !run.world.is_running(machine));
     stage.pass(5_000);

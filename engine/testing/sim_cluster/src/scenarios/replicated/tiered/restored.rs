@@ -40,6 +40,29 @@ pub(super) async fn read_all(
     }
 }
 
+/// The configuration of a standalone broker with this store, listener and log directory.
+pub(super) fn standalone_config(store: SocketAddr, listener: SocketAddr, dir: &str) -> Config {
+    let own = [("listeners", listener.to_string()), ("log.dirs", dir.to_owned())];
+    let small = [("weir.tail.cache.bytes", "1048576"), ("weir.journal.bytes", "0")]
+        .map(|(name, value)| (name, value.to_owned()));
+    let pairs = settings_for(store).into_iter().chain(own).chain(small);
+    Config::from_pairs(pairs.map(|(name, value)| (name.to_owned(), value))).unwrap()
+}
+
+/// Runs a broker until its machine is killed.
+pub(super) async fn serve(config: Config) {
+    let means = HostResources {
+        shards: 1,
+        open_files: 4096,
+        utilization: crate::load::alternating(),
+        threads: runtime::threads::Threads::default(),
+        memory_dir: None,
+        on_no_directory: Arc::new(|| ()),
+    };
+    let never = Box::pin(std::future::pending());
+    server::serve(config, means, never, Box::new(|_, _| ())).await.unwrap();
+}
+
 impl Stage {
     /// Restores a broker from a copy of the object store onto a new simulated machine, and runs
     /// `client` against it. `number` selects the machine's IP address.
@@ -51,27 +74,13 @@ impl Stage {
         let at = |port| SocketAddr::from(([192, 0, 2, 210 + number], port));
         let (store, listener, copy) = (at(9000), at(9092), FakeStore::new());
         self.store.objects().into_iter().for_each(|(key, bytes)| copy.insert(&key, bytes));
-        let own = [("listeners", listener.to_string()), ("log.dirs", "/data".to_owned())];
-        let small = [("weir.tail.cache.bytes", "1048576"), ("weir.journal.bytes", "0")]
-            .map(|(name, value)| (name, value.to_owned()));
-        let pairs = settings_for(store).into_iter().chain(own).chain(small);
-        let config =
-            Config::from_pairs(pairs.map(|(name, value)| (name.to_owned(), value))).unwrap();
+        let config = standalone_config(store, listener, "/data");
         let machine = self.run.world.add_machine(store.ip(), Disk::default());
         self.run.world.start(machine, async move || {
             spawn(async move { copy.serve(Listener::bind(store, false).unwrap()).await });
             let options = RestoreOptions { mode: RestoreMode::Force, ..RestoreOptions::default() };
             Box::pin(restore(&config, &options)).await.unwrap();
-            let means = HostResources {
-                shards: 1,
-                open_files: 4096,
-                utilization: crate::load::alternating(),
-                threads: runtime::threads::Threads::default(),
-                memory_dir: None,
-                on_no_directory: Arc::new(|| ()),
-            };
-            let never = Box::pin(std::future::pending());
-            server::serve(config, means, never, Box::new(|_, _| ())).await.unwrap();
+            serve(config).await;
         });
         let peer = Peer::at(&self.run.shared, listener);
         let result = self.run.run_client(async move |_| client(peer).await);

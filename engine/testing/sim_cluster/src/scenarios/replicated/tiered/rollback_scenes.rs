@@ -1,0 +1,134 @@
+//! Scenarios in which a cluster's store, or the state of its brokers, has gone back in time.
+
+use crate::clients::leaders::address_of;
+use crate::scenarios::replicated::tiered::stage::{Stage, batch, produce};
+use crate::scenarios::replicated::tiered::standalone::{BROKER, Standalone};
+use object_store::fake::{FakeStore, Fault, Operation};
+
+impl Stage {
+    fn is_cluster_paused(&mut self) -> bool {
+        self.pass(500);
+        self.is_paused((address_of(1), 9092).into())
+    }
+
+    fn head_key(&self) -> String {
+        self.store.keys().into_iter().find(|key| key.ends_with("/0/head")).unwrap()
+    }
+}
+
+#[test]
+fn older_head_pauses_the_other_brokers_too_until_it_is_repaired() {
+    let mut stage = Stage::new(0, 3, FakeStore::new(), &[]);
+    stage.create_topic(2, 1);
+    stage.write_and_upload(6);
+    let older = stage.store.objects();
+    stage.write_and_upload(9);
+    stage.until_evicted(1);
+    stage.bring_back(&older, &stage.head_key());
+    stage.write(3);
+    assert!(stage.is_cluster_paused());
+    let before = stage.data_keys();
+    stage.run.run_client(async |mut leaders| produce(&mut leaders, 1, -1, &batch(0, None)).await);
+    stage.pass(500);
+    assert_eq!((stage.data_keys(), stage.stalled(2, "mismatch")), (before, 1.0));
+    assert!(stage.faults().iter().any(|fault| fault.problem.contains("lacks this object")));
+    assert!(stage.repair(false).is_empty() && !stage.is_cluster_paused());
+    stage.until_uploaded();
+    stage.check_records(0);
+}
+
+#[test]
+fn older_store_pauses_tiering_although_no_record_was_evicted() {
+    let mut stage = Stage::replicated();
+    stage.set("local.retention.bytes", "-2");
+    stage.write_and_upload(6);
+    let older = stage.store.objects();
+    stage.write_and_upload(6);
+    assert!(!stage.is_cluster_paused());
+    stage.bring_back(&older, "");
+    assert!(stage.is_cluster_paused() && stage.head().end.0 == 6);
+    assert!(stage.repair(false).is_empty() && !stage.is_cluster_paused());
+    stage.until_uploaded();
+}
+
+#[test]
+fn skipping_the_offsets_that_an_older_store_lacks_keeps_the_records_before_and_after_them() {
+    let mut stage = Stage::single();
+    stage.write_and_upload(6);
+    let older = stage.store.objects();
+    stage.write_and_upload(9);
+    stage.pass(500);
+    stage.bring_back(&older, "");
+    assert!(stage.is_cluster_paused() && !stage.repair(false).is_empty());
+    let lost = 6..stage.local_start(1);
+    assert!(stage.is_cluster_paused() && stage.repair(true).is_empty());
+    stage.write_and_upload(6);
+    stage.written.retain(|(offset, _)| !lost.contains(offset));
+    stage.check_records(0);
+}
+
+#[test]
+fn older_volume_replaces_no_snapshot_however_often_its_broker_restarts() {
+    let mut site = Standalone::new(0);
+    site.create("old");
+    site.settle();
+    let backup = site.back_up();
+    site.create("new");
+    site.settle();
+    let snapshot = |site: &Standalone| {
+        site.cluster.store.objects().into_iter().find(|(key, _)| key.ends_with("/state/metadata"))
+    };
+    let (before, current) = (snapshot(&site), std::mem::replace(&mut site.dir, backup));
+    (0..3).for_each(|_| site.restart());
+    assert!(site.cluster.is_paused(BROKER) && snapshot(&site) == before);
+    site.dir = current;
+    site.restart();
+    assert!(!site.cluster.is_paused(BROKER));
+    site.check_records("the return to the current volume");
+}
+
+#[test]
+fn sweep_deletes_nothing_while_its_listing_fails_or_is_cut_short() {
+    let mut stage = Stage::single();
+    stage.write_and_upload(9);
+    let name = remote_storage::ObjectName { random: 1, ..stage.head().entries[0].name };
+    stage.kill(1);
+    stage.store.insert(&stage.head_key().replace("/head", &format!("/{name}")), vec![0]);
+    let before = stage.data_keys();
+    stage.start(1);
+    for fault in [Fault::CutBody, Fault::Unavailable, Fault::Denied] {
+        stage.set_faults(move |request| (request.operation == Operation::List).then_some(fault));
+        stage.pass(1_500);
+        assert_eq!(stage.data_keys(), before);
+    }
+    stage.heal_store();
+    stage.until_swept();
+}
+
+#[test]
+fn uploaded_object_costs_at_most_one_request_for_the_checkpoint() {
+    let mut stage = Stage::replicated();
+    stage.pass(1_500);
+    stage.store.take_requests();
+    (0..20).for_each(|_| stage.write_and_upload(1));
+    let requests = stage.store.take_requests();
+    let writes = |ending: &str| {
+        requests
+            .iter()
+            .filter(|one| one.operation != Operation::Get && one.key.ends_with(ending))
+            .count()
+    };
+    assert!((1..=writes(".data")).contains(&writes("/checkpoint")) && writes("/topic") == 0);
+}
+
+#[test]
+fn objects_in_transit_are_deleted_after_a_start_although_no_topic_uses_the_bucket() {
+    let mut stage = Stage::single();
+    stage.write_and_upload(1);
+    stage.kill(1);
+    let home = stage.head_key().split_once('/').unwrap().0.to_owned();
+    let keys = [1, 2].map(|broker| remote_storage::Layout::of(&home).transit(broker, 0, (1, 1)));
+    keys.iter().for_each(|key| stage.store.insert(key, vec![0]));
+    stage.rejoin(1);
+    stage.until("the cleanup", |stage| keys.iter().all(|key| !stage.store.contains(key)));
+}
