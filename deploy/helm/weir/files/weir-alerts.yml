@@ -239,6 +239,16 @@ groups:
           summary: "An upload of {{ $labels.instance }} of {{ $labels.job }} has been due for {{ $value | humanizeDuration }}."
           runbook_url: docs/operations/alerts.md#weirremoteuploadlag
 
+      # With the default weir.remote.upload.interval.ms, a healthy cut is up to about an hour old.
+      - alert: WeirRemoteCutOld
+        expr: min by (job) (weir_remote_cut_age_seconds) > 7200
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A restore of {{ $labels.job }} would drop the transactions of the last {{ $value | humanizeDuration }}."
+          runbook_url: docs/operations/alerts.md#weirremotecutold
+
       - alert: WeirRemoteObjectCorrupt
         expr: |
           increase(weir_remote_corrupt_objects_total[1h]) > 0

@@ -11,6 +11,7 @@ PARTITION = f'{A},group="g",topic="t",partition="0"'
 MINUTES = 120
 ZERO, ONE = f"0x{MINUTES}", f"1x{MINUTES}"
 KEY_FETCH_FAILURES = f'weir_oauth_key_fetch_failures_total{{{A},listener="SASL_SSL"}}'
+CUT_AGE = f"weir_remote_cut_age_seconds{{{A}}}"
 UPLOAD_LAG = f"weir_remote_upload_lag_seconds{{{A}}}"
 CORRUPT_OBJECTS = f"weir_remote_corrupt_objects_total{{{A}}}"
 DELETED_UNREAD = f"weir_group_deleted_unread_records{{{PARTITION}}}"
@@ -171,6 +172,8 @@ CASES = {
     "a transaction of 15 minutes": (stalled("transaction", "0x104 1x15"), None),
     "uploads fall behind": ({UPLOAD_LAG: rising(30)}, "WeirRemoteUploadLag"),
     "uploads wait for a minute": ({UPLOAD_LAG: f"60x{MINUTES}"}, None),
+    "the cut stands still": ({CUT_AGE: f"3600+60x{MINUTES}"}, "WeirRemoteCutOld"),
+    "the cut follows hourly uploads": ({CUT_AGE: f"4200x{MINUTES}"}, None),
     "a corrupt object": (
         STARTED_LONG_AGO | {CORRUPT_OBJECTS: "0x99 1x20"},
         "WeirRemoteObjectCorrupt",
