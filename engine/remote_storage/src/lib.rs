@@ -32,6 +32,7 @@ pub mod snapshot_format;
 pub mod snapshot_slot;
 #[cfg(test)]
 mod tests;
+pub mod topics;
 
 pub use compaction::CompactionPolicy;
 pub use encoding::{Decoder, Encoder};

@@ -6,7 +6,7 @@
 
 use crate::remote_storage::restore::examination::{Examination, text_of};
 use crate::remote_storage::restore::report::{CheckReport, Finding, Severity};
-use crate::remote_storage::restore::source::{Snapshot, Source, open_bucket};
+use crate::remote_storage::restore::source::{Source, open_bucket};
 use config::Config;
 use metadata::topic_settings::OFFSETS_TOPIC;
 use model::{Topic, TopicId, TopicPartition};
@@ -18,6 +18,7 @@ use remote_storage::failure::{Failure, unless_lost};
 use remote_storage::objects::{Archive, read_owner};
 use remote_storage::snapshot_format::{Header, MetadataEntry, OffsetsEntry};
 use remote_storage::snapshot_slot::{metadata_key, offsets_key};
+use remote_storage::topics::Snapshot;
 use remote_storage::{Chunk, Entry, Layout};
 use runtime::clock;
 use serde::de::DeserializeOwned;
@@ -163,7 +164,7 @@ impl Checker<'_> {
         key: &str,
         if_missing: Severity,
     ) -> Result<Option<(Header, Vec<T>)>, Failure> {
-        match self.source.snapshot(key).await? {
+        match self.source.archive.snapshot(key).await? {
             Snapshot::Intact(header, entries) => {
                 self.report.borrow_mut().snapshots += 1;
                 return Ok(Some((header, entries)));

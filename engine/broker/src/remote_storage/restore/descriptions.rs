@@ -3,18 +3,20 @@
 //! A snapshot that lacks a topic is no record of its deletion: the snapshot may be older than the
 //! topic, or a restore may have skipped the topic. Only `trash/` and `deleted/` record deletions.
 
-use crate::remote_storage::restore::plan::{defaults_of, pin};
-use crate::remote_storage::restore::source::{Snapshot, Source};
-use crate::remote_storage::restore::survey::CONCURRENCY;
+use crate::remote_storage::restore::pinning::{defaults_of, pin};
 use metadata::topic_settings::is_internal;
 use model::TopicId;
 use remote_storage::concurrent::for_each;
 use remote_storage::failure::Failure;
+use remote_storage::objects::Archive;
 use remote_storage::snapshot_format::{
     ClusterEntry, Header, MetadataEntry, TopicEntry, Unreadable,
 };
 use remote_storage::snapshot_slot::metadata_key;
+use remote_storage::topics::Snapshot;
 use std::collections::{BTreeMap, BTreeSet};
+
+const CONCURRENCY: usize = 16;
 
 /// The cluster's metadata, as far as the bucket has it.
 #[derive(Default)]
@@ -47,14 +49,14 @@ pub(super) fn add_topic(entries: &mut Vec<MetadataEntry>, mut topic: TopicEntry)
 }
 
 impl Metadata {
-    pub(super) async fn read(source: &Source) -> Result<Self, Failure> {
+    pub(super) async fn read(archive: &Archive) -> Result<Self, Failure> {
         // The snapshot is read last, so that it has the topics that a running cluster has created.
-        let (layout, mut all) = (&source.archive.layout, Self::default());
-        let mut ids = source.topics().await?;
-        all.deleted = source.deleted_topics().await?;
-        all.deleted.extend(source.trash().await?.into_iter().map(|(id, _)| id));
+        let (layout, mut all) = (&archive.layout, Self::default());
+        let mut ids = archive.topics().await?;
+        all.deleted = archive.deleted_topics().await?;
+        all.deleted.extend(archive.trash().await?.into_iter().map(|(id, _)| id));
         ids.retain(|id| !all.deleted.contains(id));
-        let read = async |id: TopicId| Ok((id, source.snapshot(&layout.description(id)).await?));
+        let read = async |id: TopicId| Ok((id, archive.snapshot(&layout.description(id)).await?));
         let mut described = Vec::new();
         for (id, read) in for_each(ids, CONCURRENCY, read).await? {
             match read {
@@ -63,7 +65,7 @@ impl Metadata {
                 Snapshot::Missing => {}
             }
         }
-        match source.snapshot(&metadata_key(layout)).await? {
+        match archive.snapshot(&metadata_key(layout)).await? {
             Snapshot::Intact(header, entries) => all.set_snapshot(header, entries),
             Snapshot::Unreadable(why) => all.unreadable = Some(why),
             Snapshot::Missing => {}
@@ -84,7 +86,7 @@ impl Metadata {
                 None if is_internal(&topic.name) => {
                     is_newer && all.topics().all(|(_, other)| other.name != topic.name)
                 }
-                None => is_newer && topic.is_tiered || source.has_records(id).await?,
+                None => is_newer && topic.is_tiered || archive.has_records(id).await?,
             };
             if is_usable {
                 let name = all.add(topic.clone(), defaults);

@@ -2,13 +2,13 @@
 
 use crate::remote_storage::restore::cut::Cut;
 use crate::remote_storage::restore::report::{Loss, RestoreReport};
-use crate::remote_storage::restore::source::Snapshot;
 use crate::remote_storage::restore::survey::{Extent, Survey};
 use coordinator::{LogRecord, OffsetCommitValue, offset_record, partition_of_name};
 use model::{LeaderEpoch, PartitionIndex, Topic, TopicId, TopicPartition};
 use remote_storage::Layout;
 use remote_storage::snapshot_format::{CommittedOffset, OffsetsEntry};
 use remote_storage::snapshot_slot::offsets_key;
+use remote_storage::topics::Snapshot;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The restored state of one partition of `__consumer_offsets`.

@@ -11,6 +11,7 @@ mod examination;
 mod fencing;
 mod group_offsets;
 mod liveness;
+mod pinning;
 mod plan;
 mod repair;
 mod repair_partition;

@@ -1,14 +1,15 @@
 //! Decides the catalog and the first leader epoch of a restored broker. It does no I/O.
 
+use crate::remote_storage::restore::pinning::{defaults_of, pin};
 use crate::remote_storage::restore::report::{Loss, RestoreReport};
 use crate::remote_storage::restore::survey::Survey;
 use crate::shard::producer_ids::first_of;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use metadata::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC, setting_of};
-use metadata::effective_config::{EffectiveConfig, SettingValues};
+use metadata::effective_config::SettingValues;
 use metadata::standalone::StoredRecords;
-use metadata::topic_settings::{TIERED, TOPIC_SETTINGS};
+use metadata::topic_settings::TIERED;
 use model::{LeaderEpoch, Topic, TopicId};
 use remote_storage::snapshot_format::{ClusterEntry, MetadataEntry};
 use std::collections::BTreeSet;
@@ -26,9 +27,6 @@ const EPOCH_MAX: i64 = 1 << 22;
 /// A restore ignores producer ids that imply this leader epoch (the id divided by 2^40) or a higher
 /// one. No broker has issued them, but a client can put any producer id into a batch.
 const ISSUED_EPOCH_MAX: i64 = 1 << 18;
-/// The settings whose defaults decide which records a broker deletes from the bucket. If the
-/// restored broker's defaults differ, a restore sets the former values on each tiered topic.
-const PINNED: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
 
 /// The metadata of the restored broker.
 pub(super) struct Plan {
@@ -128,30 +126,6 @@ impl Plan {
                        topics, so that this broker's defaults delete no records.";
         report.changed.extend(Loss::of("pinned_settings", message, pinned));
     }
-}
-
-/// The topic defaults of a broker with these `configured` settings in this cluster.
-pub(super) fn defaults_of(configured: &SettingValues, cluster: &ClusterEntry) -> SettingValues {
-    let layers = configured.iter().chain(&cluster.dynamic_defaults);
-    layers.map(|(name, value)| (name.clone(), value.clone())).collect()
-}
-
-/// Sets on a topic those `PINNED` values that a change of the defaults would alter, and returns them.
-pub(super) fn pin(
-    settings: &mut SettingValues,
-    before: &SettingValues,
-    after: &SettingValues,
-) -> Vec<String> {
-    let mut pinned = Vec::new();
-    for setting in TOPIC_SETTINGS.iter().filter(|one| PINNED.contains(&one.name)) {
-        let [old, new] = [before, after]
-            .map(|on_broker| EffectiveConfig { on_topic: settings, on_broker }.value_of(setting));
-        if old.value != new.value {
-            pinned.push(format!("{}={}", setting.name, old.value));
-            settings.insert(setting.name.to_owned(), old.value);
-        }
-    }
-    pinned
 }
 
 /// Chooses the leader epoch of the restore. It is above every leader epoch in the bucket, and the

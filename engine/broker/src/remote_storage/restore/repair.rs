@@ -124,7 +124,7 @@ async fn repair_heads(
         )));
     }
     let (stored, purged, mut ids) =
-        (source.topics().await?, source.deleted_topics().await?, Vec::new());
+        (source.topics().await?, source.archive.deleted_topics().await?, Vec::new());
     for (id, name) in names.iter().filter(|(id, _)| stored.contains(id) && !purged.contains(id)) {
         if options.topics.is_empty() || options.topics.iter().any(|one| is_named(one, id, name)) {
             ids.extend(source.partitions(*id).await?);

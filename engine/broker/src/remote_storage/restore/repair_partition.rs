@@ -3,7 +3,7 @@
 
 use crate::remote_storage::restore::check::check_object;
 use crate::remote_storage::restore::examination::{Examination, text_of};
-use crate::remote_storage::restore::plan::defaults_of;
+use crate::remote_storage::restore::pinning::defaults_of;
 use crate::remote_storage::restore::report::RepairStep;
 use crate::remote_storage::restore::source::Source;
 use model::TopicPartition;

@@ -1,4 +1,4 @@
-//! Finds a cluster in the bucket, and reads its snapshots and its lists of topics.
+//! Finds a cluster in the bucket, and lists its topics and partitions.
 
 use crate::remote_storage::restore::descriptions::Metadata;
 use config::Config;
@@ -9,10 +9,8 @@ use object_store::{Bucket, Store, Version};
 use remote_storage::failure::Failure;
 use remote_storage::holdings::Holdings;
 use remote_storage::objects::{Archive, read_owner};
-use remote_storage::snapshot_format::{self as format, Header, TopicEntry};
 use remote_storage::snapshot_slot::metadata_key;
 use remote_storage::{Layout, Owner};
-use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -29,13 +27,6 @@ pub(super) struct Source {
     /// are currently tiered are kept.
     pub(super) holdings: Holdings,
     pub(super) metadata: Metadata,
-}
-
-/// The result of reading a snapshot from the bucket: intact, missing or unreadable.
-pub(super) enum Snapshot<T> {
-    Intact(Header, Vec<T>),
-    Missing,
-    Unreadable(format::Unreadable),
 }
 
 /// The configured store, and its location for messages.
@@ -79,16 +70,13 @@ impl Source {
         let archive =
             Archive { bucket, layout, generation: owner.generation, is_fenced: true, source: None };
         let mut holdings = Holdings::read(&archive).await?;
-        let (empty, metadata) = Default::default();
-        let mut source = Self { archive, owner, version, holdings: empty, metadata };
-        source.metadata = Box::pin(Metadata::read(&source)).await?;
-        if source.metadata.header.is_some() {
-            let tiered = source.metadata.topics().filter(|(_, topic)| topic.is_tiered);
+        let metadata = Box::pin(Metadata::read(&archive)).await?;
+        if metadata.header.is_some() {
+            let tiered = metadata.topics().filter(|(_, topic)| topic.is_tiered);
             let tiered = BTreeSet::from_iter(tiered.map(|(id, _)| id));
             holdings.ranges.retain(|id, _| tiered.contains(&id.topic_id));
         }
-        source.holdings = holdings;
-        Ok(source)
+        Ok(Self { archive, owner, version, holdings, metadata })
     }
 
     async fn only_home(bucket: &Bucket, unknown_id: Option<&str>) -> Result<String, Failure> {
@@ -116,49 +104,11 @@ impl Source {
         }))
     }
 
-    pub(super) async fn snapshot<T: DeserializeOwned>(
-        &self,
-        key: &str,
-    ) -> Result<Snapshot<T>, Failure> {
-        let Some((bytes, _)) = self.archive.bucket.get(key).await? else {
-            return Ok(Snapshot::Missing);
-        };
-        let read = format::decode(&bytes)
-            .and_then(|(header, content)| Ok(Snapshot::Intact(header, format::entries(content)?)));
-        Ok(read.unwrap_or_else(Snapshot::Unreadable))
-    }
-
     /// The topics that have a key prefix in the bucket, or should have one because their records
     /// were uploaded.
     pub(super) async fn topics(&self) -> Result<BTreeSet<TopicId>, Failure> {
-        let Archive { bucket, layout, .. } = &self.archive;
-        let names = bucket.list_directories(&layout.prefix()).await?;
-        let listed = names.iter().filter_map(|name| TopicId::parse(name));
+        let listed = self.archive.topics().await?.into_iter();
         Ok(listed.chain(self.holdings.partitions().map(|id| id.topic_id)).collect())
-    }
-
-    /// The deleted topics whose objects are still kept, with their last state if that is known. The
-    /// most recent deletion comes last.
-    pub(super) async fn trash(&self) -> Result<Vec<(TopicId, Option<TopicEntry>)>, Failure> {
-        let (prefix, mut all) = (self.archive.layout.trash_prefix(), Vec::new());
-        for object in self.archive.bucket.list(&prefix).await? {
-            let Some(id) = object.key.strip_prefix(&prefix).and_then(TopicId::parse) else {
-                continue;
-            };
-            all.push(match self.snapshot(&object.key).await? {
-                Snapshot::Intact(header, mut entries) => (header.taken_ms, id, entries.pop()),
-                _ => (0, id, None),
-            });
-        }
-        all.sort_by_key(|(deleted_ms, ..)| *deleted_ms);
-        Ok(all.into_iter().map(|(_, id, entry)| (id, entry)).collect())
-    }
-
-    /// The deleted topics whose objects have been removed.
-    pub(super) async fn deleted_topics(&self) -> Result<BTreeSet<TopicId>, Failure> {
-        let Archive { bucket, layout, .. } = &self.archive;
-        let markers = bucket.list(&layout.deleted_prefix()).await?;
-        Ok(markers.iter().filter_map(|one| Some(layout.parse_deleted(&one.key)?.0)).collect())
     }
 
     /// The partitions of a topic that have a key prefix in the bucket, or should have one because
@@ -176,11 +126,5 @@ impl Source {
         let indexes: BTreeSet<i32> =
             indexes.filter(|index| (0..PARTITIONS_PER_TOPIC_MAX).contains(index)).collect();
         Ok(indexes.into_iter().map(id).collect())
-    }
-
-    /// Whether any partition of a topic has a data object.
-    pub(super) async fn has_records(&self, topic: TopicId) -> Result<bool, Failure> {
-        let listed = self.archive.bucket.list(&self.archive.layout.topic_prefix(topic)).await?;
-        Ok(listed.iter().any(|object| object.key.ends_with(".data")))
     }
 }

@@ -3,7 +3,7 @@
 use crate::partitions::remote_log;
 use crate::remote_storage::restore::descriptions::add_topic;
 use crate::remote_storage::restore::examination::text_of;
-use crate::remote_storage::restore::source::{Snapshot, Source};
+use crate::remote_storage::restore::source::Source;
 use metadata::topic_settings::{OFFSETS_TOPIC, is_internal};
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::{Offset, Topic, TopicId, TopicName, TopicPartition};
@@ -17,6 +17,7 @@ use remote_storage::snapshot_format::{
     ClusterEntry, Header, MetadataEntry, OffsetsEntry, TopicEntry, Unreadable,
 };
 use remote_storage::snapshot_slot::{metadata_key, offsets_key};
+use remote_storage::topics::Snapshot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -134,8 +135,9 @@ impl Survey {
         undeleted: &[String],
     ) -> Result<Self, Failure> {
         let (header, mut entries) = (snapshot_header(source)?, source.metadata.entries.clone());
-        let (prefixes, mut deleted) = (source.topics().await?, source.deleted_topics().await?);
-        let mut trash = source.trash().await?;
+        let (prefixes, mut deleted) =
+            (source.topics().await?, source.archive.deleted_topics().await?);
+        let mut trash = source.archive.trash().await?;
         trash.retain(|(id, _)| !deleted.contains(id));
         let known = BTreeSet::from_iter(source.metadata.topics().map(|(id, _)| id));
         let unknown =
@@ -147,7 +149,7 @@ impl Survey {
             deleted.insert(id);
             let name =
                 entry.map_or_else(|| id.to_string(), |entry| format!("{} ({id})", entry.name));
-            survey.restorable.extend(source.has_records(id).await?.then_some(name));
+            survey.restorable.extend(source.archive.has_records(id).await?.then_some(name));
         }
         survey.undeleted = undeleted;
         let stored = survey.topics.iter().map(|one| &one.topic);
@@ -167,14 +169,14 @@ impl Survey {
         survey.deleted = gone.map(|one| one.topic.name.to_string()).collect();
         survey.extents.retain(|id, _| !deleted.contains(&id.topic_id));
         for id in prefixes.iter().filter(|id| !named.contains(id) && !deleted.contains(id)) {
-            if source.has_records(*id).await? {
+            if source.archive.has_records(*id).await? {
                 survey.unknown_prefixes.push(source.archive.layout.topic_prefix(*id));
             }
         }
         let ids = Vec::from_iter(survey.offsets_topic.iter().flat_map(Topic::ids));
         let read = async |id: TopicPartition| {
             let key = offsets_key(&source.archive.layout, id);
-            match source.snapshot(&key).await? {
+            match source.archive.snapshot(&key).await? {
                 Snapshot::Unreadable(newer @ Unreadable::Newer(_)) => {
                     Err(Failure::Mismatch(format!("{key}: {newer}")))
                 }
