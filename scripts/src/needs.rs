@@ -78,9 +78,10 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
         Verb::Bench { scenario: None, .. } => {
             vec![tool(install_valgrind)]
         }
-        Verb::Bench { scenario: Some(name), .. } => {
-            kafka_if(name == "kafka" || name == "replicas").into_iter().collect()
-        }
+        Verb::Bench { scenario: Some(name), .. } => match name.as_str() {
+            "bucket-topics" => vec![python::CLIENTS.tool()],
+            name => kafka_if(name == "kafka" || name == "replicas").into_iter().collect(),
+        },
         Verb::Profile { .. } => vec![tool(profile::inferno), tool(install_perf)],
         Verb::Results(options) => kafka_if(options.needs_kafka()).into_iter().collect(),
     };

@@ -7,7 +7,7 @@ use crate::bench::{
 use crate::support::steps::{self, Done};
 use std::path::PathBuf;
 
-pub(crate) const NAMES: [&str; 14] = [
+pub(crate) const NAMES: [&str; 15] = [
     "kafka",
     "replicas",
     "latency",
@@ -17,6 +17,7 @@ pub(crate) const NAMES: [&str; 14] = [
     "quotas",
     "tiered",
     "bucket",
+    "bucket-topics",
     "backends",
     "limits",
     "wide",
@@ -66,6 +67,7 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
         "quotas" => quotas::run(rounds, options.trial),
         "tiered" => tiered::scenario::run(rounds, options.trial),
         "bucket" => tiered::replication::run(),
+        "bucket-topics" => tiered::small_topics::run(),
         "backends" => backends::run(rounds),
         "limits" => scale::limits(),
         "wide" => scale::cluster(),

@@ -4,4 +4,5 @@
 mod raw_consumer;
 pub(crate) mod replication;
 pub(crate) mod scenario;
+pub(crate) mod small_topics;
 mod store;
