@@ -54,7 +54,8 @@ pub fn checkpoint_key(layout: &Layout) -> String {
 }
 
 impl Checkpoint {
-    /// Reads the checkpoint. One that is missing, corrupt or from before a restore is empty.
+    /// Reads the checkpoint. One that is missing or corrupt is empty, and one from before a restore
+    /// precedes all that the restored cluster writes.
     pub async fn read(archive: &Archive) -> Result<(Self, Option<Version>), Failure> {
         let (bytes, version) = archive.bucket.get(&checkpoint_key(&archive.layout)).await?.unzip();
         let stored = bytes.as_ref().and_then(|bytes| format::decode(bytes).ok());
@@ -63,7 +64,9 @@ impl Checkpoint {
         if is_later && !archive.is_fenced {
             return Err(Failure::Fenced(Fenced::Restored));
         }
-        let stored = stored.filter(|(header, _)| header.stamp.generation == archive.generation);
+        if stored.is_some_and(|(header, _)| header.stamp.generation != archive.generation) {
+            return Ok((Self { sequence: 1, ..Self::default() }, version));
+        }
         let found = stored.and_then(|(_, content)| format::entries(content).ok()?.pop());
         Ok((found.unwrap_or_default(), version))
     }

@@ -7,10 +7,10 @@
 
 use crate::checkpoint::Checkpoint;
 use crate::cut::Evidence;
-use crate::failure::Failure;
+use crate::failure::{Failure, unless_lost};
 use crate::objects::Archive;
 use crate::snapshot_slot::read_entries;
-use crate::{Entry, Head, Layout};
+use crate::{Entry, Head, Layout, ObjectName};
 use model::{Offset, TopicPartition};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -27,6 +27,22 @@ pub fn restore_key(layout: &Layout, generation: u32) -> String {
     format!("{}restore-{generation}", layout.cut_prefix())
 }
 
+/// The key of the object in which restore number `generation` has recorded the offsets that followed
+/// its cut. Only this record allows the deletion of their objects.
+#[must_use]
+pub fn dropped_key(layout: &Layout, generation: u32) -> String {
+    format!("{}dropped-{generation}", layout.cut_prefix())
+}
+
+/// Reads the record of a restore. One that is missing or corrupt has no ranges.
+async fn read_ranges(archive: &Archive, key: &str) -> Result<Option<Ranges>, Failure> {
+    let range = |(id, start, end): RestoredRange| {
+        Some((TopicPartition::parse(&id)?, Offset(start)..Offset(end)))
+    };
+    let read = unless_lost(read_entries(&archive.bucket, key).await)?.flatten();
+    Ok(read.map(|(_, lines, _)| lines.into_iter().filter_map(range).collect()))
+}
+
 /// The offset range of each partition in the bucket, as restores and leaders have recorded it
 /// outside the partition's manifest. The manifest may have changed since.
 #[derive(Default)]
@@ -41,6 +57,8 @@ pub struct Holdings {
     pub(crate) starts: BTreeMap<String, i64>,
     /// The offset range of each partition after each restore, with the number of that restore.
     restores: Vec<(u32, Ranges)>,
+    /// The offsets that followed the cut of each restore.
+    cuts: Vec<(u32, Ranges)>,
 }
 
 impl Holdings {
@@ -48,16 +66,15 @@ impl Holdings {
     pub async fn of_restores(archive: &Archive) -> Result<Self, Failure> {
         let mut holdings = Self::default();
         for generation in 1..=archive.generation {
-            let key = restore_key(&archive.layout, generation);
-            let lines = match read_entries(&archive.bucket, &key).await {
-                Ok(None) | Err(Failure::Corrupt(_)) => continue,
-                read => read?.map(|(_, lines, _)| lines).unwrap_or_default(),
-            };
-            let range = |(id, start, end): RestoredRange| {
-                Some((TopicPartition::parse(&id)?, Offset(start)..Offset(end)))
-            };
-            holdings.ranges = lines.into_iter().filter_map(range).collect();
-            holdings.restores.push((generation, holdings.ranges.clone()));
+            let [kept, dropped] =
+                [restore_key, dropped_key].map(|key| key(&archive.layout, generation));
+            if let Some(ranges) = read_ranges(archive, &kept).await? {
+                holdings.ranges.clone_from(&ranges);
+                holdings.restores.push((generation, ranges));
+            }
+            holdings
+                .cuts
+                .extend(read_ranges(archive, &dropped).await?.map(|all| (generation, all)));
         }
         Ok(holdings)
     }
@@ -99,6 +116,44 @@ impl Holdings {
     pub fn lost_tail(&self, id: TopicPartition, head: &Head) -> Option<Range<Offset>> {
         let recorded = self.expected(id).filter(|range| range.end > head.end && !head.is_closed)?;
         Some(head.end.max(recorded.start)..recorded.end)
+    }
+
+    /// Whether a restore has found this object, and has dropped it because of its cut. Other dropped
+    /// objects were missing during the restore, so no one has decided to delete them.
+    #[must_use]
+    pub fn was_cut(&self, id: TopicPartition, entry: &Entry) -> bool {
+        let later = self.cuts.iter().filter(|(generation, _)| *generation > entry.name.generation);
+        later.filter_map(|(_, all)| all.get(&id)).any(|cut| cut.contains(&entry.end.plus(-1)))
+    }
+
+    /// The records of earlier restores that must change, because these heads list objects that they
+    /// count as dropped.
+    #[must_use]
+    pub fn amended(
+        &self,
+        heads: &BTreeMap<TopicPartition, &Head>,
+    ) -> Vec<(u32, Vec<RestoredRange>)> {
+        let amend = |(generation, ranges): &(u32, Ranges)| {
+            let end_of = |id: &TopicPartition, range: &Range<Offset>| {
+                let entries = heads.get(id).into_iter().flat_map(|head| &head.entries);
+                let earlier = entries.filter(|entry| entry.name.generation < *generation);
+                earlier.map(|entry| entry.end).fold(range.end, Offset::max)
+            };
+            let lines =
+                ranges.iter().map(|(id, one)| (id.to_string(), one.start.0, end_of(id, one).0));
+            let has_changed = ranges.iter().any(|(id, one)| end_of(id, one) > one.end);
+            has_changed.then(|| (*generation, lines.collect()))
+        };
+        self.restores.iter().filter_map(amend).collect()
+    }
+
+    /// The restore that has ended a partition at or before the start of this object, if there is one.
+    #[must_use]
+    pub fn ended_before(&self, id: TopicPartition, name: ObjectName) -> Option<u32> {
+        let mut later =
+            self.restores.iter().filter(|(generation, _)| *generation > name.generation);
+        let found = later.find(|(_, all)| all.get(&id).is_some_and(|range| range.end <= name.base));
+        found.map(|(generation, _)| *generation)
     }
 
     /// Whether a restore after this data object's upload has dropped it, by ending the partition

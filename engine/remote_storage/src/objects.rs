@@ -89,7 +89,10 @@ impl Archive {
             true => Some(own.clone()),
             false => read_owner(&bucket, &own.home).await?.map(|(owner, _)| owner),
         };
-        let is_fenced = current.is_none_or(|current| current.cluster_id != cluster_id);
+        // An owner from before this cluster's restore shows an older store, and no successor.
+        let is_fenced = current.is_none_or(|current| {
+            current.cluster_id != cluster_id && current.generation >= own.generation
+        });
         let (layout, generation) = (Layout::of(&own.home), own.generation);
         Ok(Some(Self { bucket, layout, generation, is_fenced, source: None }))
     }

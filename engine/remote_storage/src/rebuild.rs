@@ -34,6 +34,9 @@ pub struct Inventory<'a> {
     pub holdings: &'a Holdings,
     /// Whether a leader is uploading, so that objects after the head's end are about to be listed.
     pub is_uploading: bool,
+    /// Whether the log may continue with objects that were missing during an earlier restore. Only a
+    /// restore without a cut can allow that, because a running broker reuses their offsets.
+    pub allows_late: bool,
 }
 
 /// A head that has every record of a partition's objects.
@@ -51,7 +54,22 @@ pub struct Rebuilt {
 
 impl Inventory<'_> {
     fn is_present(&self, entry: &Entry) -> bool {
-        self.listing.has(entry) && !self.holdings.is_dropped(self.id, entry)
+        self.listing.has(entry) && !self.is_dropped(entry)
+    }
+
+    fn is_dropped(&self, entry: &Entry) -> bool {
+        self.holdings.is_dropped(self.id, entry) && !self.is_late(entry.name)
+    }
+
+    /// Whether an object follows the head, to which no restored cluster has added anything.
+    fn is_late(&self, name: ObjectName) -> bool {
+        let head = self.head;
+        self.allows_late
+            && name.base >= head.end
+            && name.generation < head.writer.generation
+            && head.entries.last().is_none_or(|last| last.name.generation <= name.generation)
+            && head.aborted.iter().all(|aborted| aborted.last < head.end)
+            && self.listing.0.keys().any(|next| next.base == head.end)
     }
 
     /// The offsets that the head must cover. Only a recorded log start offset removes any.
@@ -86,7 +104,7 @@ impl Inventory<'_> {
     fn continues(&self, name: ObjectName) -> bool {
         let writer = self.head.writer;
         let is_current = (name.generation, name.epoch) == (writer.generation, writer.epoch);
-        !self.is_uploading && (is_current || self.was_listed(name))
+        !self.is_uploading && (is_current || self.was_listed(name) || self.is_late(name))
     }
 
     /// Whether the stored head already serves these offsets from intact objects.
@@ -137,7 +155,7 @@ impl Archive {
     /// Returns `None` if the objects add nothing to the stored head. For an intact head that no
     /// object continues or precedes, it sends no request.
     pub async fn rebuild(&self, found: &Inventory<'_>) -> Result<Option<Rebuilt>, Failure> {
-        let (&Inventory { id, head, listing, holdings, .. }, needed) = (found, found.needed());
+        let (&Inventory { id, head, listing, .. }, needed) = (found, found.needed());
         let is_continued =
             listing.orphans(head).any(|(name, _)| name.base >= head.end && found.continues(name));
         let offsets = needed.start.min(head.start)..needed.end.max(head.end);
@@ -148,7 +166,7 @@ impl Archive {
         let orphans = for_each(listing.orphans(head), CONCURRENCY, read).await?;
         let all = orphans.into_iter().flatten().chain(head.entries.iter().copied());
         let (intact, substitutes): (Vec<Entry>, Vec<Entry>) = all
-            .filter(|entry| !holdings.is_dropped(id, entry))
+            .filter(|entry| !found.is_dropped(entry))
             .partition(|entry| listing.has(entry) && !entry.name.is_filler());
         let pieces = chain(head, intact, &substitutes, needed.clone());
         let is_orphan = |entry: &Entry| !head.names(entry.name);
@@ -157,7 +175,7 @@ impl Archive {
                 && !found.serves(&piece.offsets, needed.start)
         });
         let names_deleted = head.entries.iter().any(|entry| {
-            holdings.is_dropped(id, entry) || entry.end <= needed.start && !listing.has(entry)
+            found.is_dropped(entry) || entry.end <= needed.start && !listing.has(entry)
         });
         if added.clone().next().is_none() && !names_deleted {
             return Ok(None);

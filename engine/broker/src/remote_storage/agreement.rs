@@ -53,7 +53,8 @@ async fn conflict_with(
             false => "stop the broker",
         };
         let message = format!(
-            "{what}, so the log of {name} has gone back in time; {remedy} and run `weir remote restore`"
+            "{what}; if `weir remote repair` finds nothing, the log of {name} has gone back in time, \
+             so {remedy} and run `weir remote restore`"
         );
         Ok(Some(Conflict { message, evicted: None }))
     };

@@ -139,8 +139,11 @@ async fn sweep(leader: &mut Leadership<'_>, is_disabled: bool) -> Result<(), Fai
         let entry = archive.entry_of(id, name, size).await?;
         let offsets = entry.map_or(name.base..name.base.plus(1), |entry| entry.offsets());
         let is_discarded = is_disabled && head.entries.is_empty()
-            || entry.is_some_and(|entry| restores.is_dropped(id, &entry));
-        if is_discarded || head.supersedes(&offsets, |entry| listing.has(entry)) {
+            || entry.is_some_and(|entry| restores.was_cut(id, &entry));
+        // A restore has reused the offsets of such an object, so the log has other records there.
+        let is_unique =
+            entry.is_some_and(|one| restores.is_dropped(id, &one) && one.end > head.start);
+        if is_discarded || head.supersedes(&offsets, |entry| listing.has(entry)) && !is_unique {
             garbage.push(name);
         } else if offsets.end > head.end {
             leader.state.orphans_end = leader.state.orphans_end.max(Some(offsets.end));

@@ -112,8 +112,12 @@ fn consider(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, slots: Option<&Rc<B
     if !is_tiered || tier.is_busy.get() || hosted.is_closing() || hosted.log.is_offline() {
         return;
     }
+    // A repair may have removed the cause of a mismatch, so it ends the backoff.
+    let may_be_repaired = hosted.role() == Role::Leader
+        && tier.status.get().stall == Some(Stall::Mismatch)
+        && tier.head_read_in.get().0 != shard.node.remote.pause.comparison.load(Relaxed);
     let (urgent, is_rested) =
-        (urgent_work(shard, hosted, topic), clock::now() >= tier.retry.get().0);
+        (urgent_work(shard, hosted, topic), may_be_repaired || clock::now() >= tier.retry.get().0);
     if let Some(work) = urgent.filter(|work| is_rested || matches!(work, Urgent::Follow(_))) {
         tier.is_busy.set(true);
         spawn(run_urgent(Rc::clone(shard), Rc::clone(hosted), work));

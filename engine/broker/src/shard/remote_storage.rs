@@ -196,9 +196,10 @@ impl RemoteNode {
 
     /// Why all tiering is paused until an operator acts, with the remedy.
     pub(crate) fn pause_reason(&self) -> Option<String> {
-        self.identity.mismatch().or(match self.pause.check() {
+        let fenced = self.pause.findings().fenced.as_ref().map(Failure::to_string);
+        self.identity.mismatch().or(fenced).or(match self.pause.check() {
             Err(Failure::Foreign(why)) => Some(why),
-            _ => self.pause.findings().fenced.as_ref().map(Failure::to_string),
+            _ => None,
         })
     }
 

@@ -145,6 +145,10 @@ impl Checker<'_> {
     /// cluster finds its directory in the bucket.
     async fn check_alias(&self) -> Result<(), Failure> {
         let Source { archive, owner, .. } = self.source;
+        if *owner != self.source.stored_owner {
+            let problem = "the owner is from before the last restore; run `weir remote repair`";
+            self.add(Severity::Fault, &archive.layout.owner(), problem);
+        }
         let key = Layout::of(&owner.cluster_id).owner();
         match read_owner(&archive.bucket, &owner.cluster_id).await {
             Ok(Some((alias, _))) if alias.home == owner.home => {}
@@ -258,8 +262,15 @@ impl Checker<'_> {
             }
         }
         for (orphan, _) in found.listing.orphans(head).filter(|(one, _)| !latest.names(*one)) {
-            let problem =
-                "the head does not name this object; it is being uploaded, or awaits its deletion";
+            let problem = match self.source.holdings.ended_before(id, orphan) {
+                Some(number) => format!(
+                    "restore {number} ended {name} before this object; if it was missing then, it \
+                     stays, and `weir remote restore --latest` attaches it unless its offsets are reused"
+                ),
+                None => "the head does not name this object; it is being uploaded, or awaits its \
+                         deletion"
+                    .to_owned(),
+            };
             self.add(Severity::Warning, &layout.object(id, orphan), problem);
         }
         for object in bucket.list(&layout.partition_prefix(id)).await? {

@@ -57,8 +57,14 @@ impl Source {
             };
             let stored = head.flatten().unwrap_or_else(Head::absent);
             let is_uploading = attempt > 1 && loss.is_none();
-            let inventory =
-                Inventory { id, head: &stored, listing: &listing, holdings, is_uploading };
+            let inventory = Inventory {
+                id,
+                head: &stored,
+                listing: &listing,
+                holdings,
+                is_uploading,
+                allows_late: self.allows_late,
+            };
             let rebuilt = Box::pin(archive.rebuild(&inventory)).await?;
             let found = Examination { stored, version, loss, listing, rebuilt };
             match &found.rebuilt {

@@ -76,7 +76,9 @@ impl<'a> Takeover<'a> {
         retry(async || match read_owner(&bucket, &owner.home).await? {
             // An earlier attempt has succeeded, and only its response was lost.
             Some((current, _)) if current == owner => Ok(()),
-            Some((current, _)) if current != source.owner => Err(overtaken(&current.cluster_id)),
+            Some((current, _)) if current != source.stored_owner => {
+                Err(overtaken(&current.cluster_id))
+            }
             _ => {
                 bucket.swap(&layout.owner(), &bytes, version).await?;
                 Ok(())

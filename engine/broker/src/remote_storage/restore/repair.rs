@@ -138,6 +138,7 @@ async fn repair_heads(
     };
     let mut steps = Vec::from_iter(for_each(ids, CONCURRENCY, repair).await?.into_iter().flatten());
     if options.topics.is_empty() {
+        steps.extend(update_owner(&source, options.execute).await?);
         steps.extend(rebuild_snapshot(&source, options.execute).await?);
     }
     let refused = steps.iter().any(|step| step.refused);
@@ -162,6 +163,17 @@ async fn despite_conflicts<T>(attempt: impl AsyncFn() -> Result<T, Failure>) -> 
             result => return result,
         }
     }
+}
+
+/// Replaces an `owner` object from before the last restore, which fences the earlier cluster again.
+async fn update_owner(source: &Source, execute: bool) -> Result<Option<RepairStep>, Failure> {
+    let Source { archive, owner, version, .. } = source;
+    let (key, is_outdated) = (archive.layout.owner(), *owner != source.stored_owner);
+    if execute && is_outdated {
+        archive.bucket.swap(&key, &owner.encode(), Some(version)).await?;
+    }
+    let action = format!("return the directory to the restored cluster {}", owner.cluster_id);
+    Ok(is_outdated.then_some(RepairStep { kind: "update_owner", key, action, refused: false }))
 }
 
 /// Replaces a missing or corrupt metadata snapshot with one that any broker's snapshot supersedes.

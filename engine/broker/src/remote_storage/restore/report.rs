@@ -154,7 +154,7 @@ pub struct RepairReport {
 #[derive(Debug, Serialize)]
 pub struct RepairStep {
     /// A stable name for programs: `write_identity`, `rebuild_head`, `attach_objects`,
-    /// `skip_offsets`, `rebuild_snapshot` or `resume_tiering`.
+    /// `skip_offsets`, `update_owner`, `rebuild_snapshot` or `resume_tiering`.
     pub kind: &'static str,
     /// The key of the object that is written or replaced.
     pub key: String,

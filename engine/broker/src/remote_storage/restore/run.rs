@@ -18,7 +18,7 @@ use remote_storage::commit_history::CommitHistory;
 use remote_storage::concurrent::for_each;
 use remote_storage::cut::history_key;
 use remote_storage::failure::Failure;
-use remote_storage::holdings::restore_key;
+use remote_storage::holdings::{dropped_key, restore_key};
 use remote_storage::snapshot_format::{ClusterEntry, MetadataEntry};
 use remote_storage::snapshot_slot::{metadata_key, offsets_key};
 use runtime::clock;
@@ -69,6 +69,7 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
     }
     target::check_empty(config).map_err(|error| error.to_string())?;
     let source = Source::find(bucket, options.source_cluster.as_deref()).await;
+    let source = source.map(|source| Source { allows_late: options.latest, ..source });
     let source = source.map_err(|failure| match failure {
         Failure::Corrupt(key) => {
             format!("{key} is missing or corrupt; recover an earlier version of the object")
@@ -195,12 +196,18 @@ async fn execute(
     let entries = [&survey.entries[..], &[MetadataEntry::Cluster(cluster)]].concat();
     takeover.replace_snapshot(&metadata_key(layout), survey.taken_ms, &entries).await?;
     let is_tiered = |id: &TopicPartition| plan.tiered.contains(&id.topic_id);
+    let rebuilt =
+        survey.extents.iter().filter_map(|(id, one)| Some((*id, &one.rebuilt.as_ref()?.1)));
+    let rebuilt = BTreeMap::from_iter(rebuilt);
+    for (generation, ranges) in source.holdings.amended(&rebuilt) {
+        takeover
+            .replace_snapshot(&restore_key(layout, generation), clock::unix_ms(), &ranges)
+            .await?;
+    }
     // A topic that is no longer tiered may still have manifests, which the source must not reuse.
     let claimed = plan.catalog.ids().filter(|id| is_tiered(id) || survey.extents.contains_key(id));
     let extents = for_each(claimed, CONCURRENCY, async |id: TopicPartition| {
-        let rebuilt = survey.extents.get(&id).and_then(|extent| extent.rebuilt.as_ref());
-        let (head, extent, producers) =
-            takeover.claim(id, rebuilt.map(|(_, head)| head), &cut).await?;
+        let (head, extent, producers) = takeover.claim(id, rebuilt.get(&id).copied(), &cut).await?;
         if is_tiered(&id) && head.end > Offset::ZERO {
             target.install(id, (&head, &producers), plan.epoch).await?;
         }
@@ -210,6 +217,10 @@ async fn execute(
     let ranges = extents.iter().map(|(id, extent)| (id.to_string(), extent.start.0, extent.end.0));
     let (key, ranges) = (restore_key(layout, report.generation), Vec::from_iter(ranges));
     takeover.replace_snapshot(&key, clock::unix_ms(), &ranges).await?;
+    let dropped = extents.iter().filter(|(_, extent)| extent.after_cut > 0);
+    let dropped = dropped.map(|(id, one)| (id.to_string(), one.end.0, one.end.0 + one.after_cut));
+    let (key, dropped) = (dropped_key(layout, report.generation), Vec::from_iter(dropped));
+    takeover.replace_snapshot(&key, clock::unix_ms(), &dropped).await?;
     let extents: Extents = extents.into_iter().filter(|(id, _)| is_tiered(id)).collect();
     let coordinators = describe((source, survey, &cut), &plan, &extents, report);
     // New records reuse lost offsets, so a later restore must not find the old group offsets.
@@ -268,7 +279,8 @@ fn describe(
     let rebuilt = survey.extents.values().filter_map(|one| Some(one.rebuilt.as_ref()?.0.clone()));
     report.changed.extend(Loss::of("attached_objects", message, rebuilt.collect()));
     let message = "The metadata snapshot lacks these topics, and no deletion is recorded. They are \
-                   restored from their descriptions, unless --skip-topic names them.";
+                   restored from their descriptions, unless --skip-topic names them. A topic that \
+                   was skipped before may have parts of transactions that were dropped then.";
     let attached =
         plan.catalog.topics.iter().filter_map(|one| source.metadata.attached.get(&one.id));
     report.changed.extend(Loss::of("attached_topics", message, attached.cloned().collect()));

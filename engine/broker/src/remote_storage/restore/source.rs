@@ -27,6 +27,10 @@ pub(super) struct Source {
     /// are currently tiered are kept.
     pub(super) holdings: Holdings,
     pub(super) metadata: Metadata,
+    /// The content of the `owner` object. It differs from `owner` if it is from before a restore.
+    pub(super) stored_owner: Owner,
+    /// The choice of `Inventory::allows_late`.
+    pub(super) allows_late: bool,
 }
 
 /// The configured store, and its location for messages.
@@ -37,36 +41,42 @@ pub(super) fn open_bucket(config: &Config) -> Result<(Rc<Bucket>, String), Strin
     Ok((Bucket::new(store), location))
 }
 
-/// The ids of the clusters that have created a directory for their data.
-async fn homes(bucket: &Bucket) -> Result<BTreeSet<String>, Failure> {
+/// The `owner` objects of all clusters in the store.
+async fn owners(bucket: &Bucket) -> Result<Vec<Owner>, Failure> {
     let is_key = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    let mut homes = BTreeSet::new();
+    let mut owners = Vec::new();
     for directory in bucket.list_directories("").await? {
         let key = format!("{directory}/owner");
         if directory.bytes().all(is_key)
             && !directory.starts_with('.')
             && let Some((bytes, _)) = bucket.get(&key).await?
         {
-            homes.insert(Owner::decode(&bytes).ok_or(Failure::Corrupt(key))?.home);
+            owners.push(Owner::decode(&bytes).ok_or(Failure::Corrupt(key))?);
         }
     }
-    Ok(homes)
+    Ok(owners)
 }
 
 impl Source {
     /// Finds the directory that a cluster uses or has used. Without an id there must be only one.
     pub(super) async fn find(bucket: Rc<Bucket>, id: Option<&str>) -> Result<Self, Failure> {
         let named = match id {
-            Some(id) => read_owner(&bucket, id).await?.map(|(owner, _)| owner.home),
+            Some(id) => read_owner(&bucket, id).await?.map(|(owner, _)| owner),
             None => None,
         };
-        let home = match named {
-            Some(home) => home,
-            None => Self::only_home(&bucket, id).await?,
+        let (home, known) = match named {
+            Some(owner) => (owner.home.clone(), vec![owner]),
+            None => {
+                let all = owners(&bucket).await?;
+                (Self::only_home(&bucket, &all, id).await?, all)
+            }
         };
         let layout = Layout::of(&home);
         let missing = || Failure::Mismatch(format!("the object {} is missing", layout.owner()));
-        let (owner, version) = read_owner(&bucket, &home).await?.ok_or_else(missing)?;
+        let (stored_owner, version) = read_owner(&bucket, &home).await?.ok_or_else(missing)?;
+        // A restore writes the owner in the directory with the data before the one under its own id.
+        let later = known.into_iter().filter(|one| one.home == home).chain([stored_owner.clone()]);
+        let owner = later.max_by_key(|one| one.generation).ok_or_else(missing)?;
         let archive =
             Archive { bucket, layout, generation: owner.generation, is_fenced: true, source: None };
         let mut holdings = Holdings::read(&archive).await?;
@@ -76,11 +86,15 @@ impl Source {
             let tiered = BTreeSet::from_iter(tiered.map(|(id, _)| id));
             holdings.ranges.retain(|id, _| tiered.contains(&id.topic_id));
         }
-        Ok(Self { archive, owner, version, holdings, metadata })
+        Ok(Self { archive, owner, version, holdings, metadata, stored_owner, allows_late: false })
     }
 
-    async fn only_home(bucket: &Bucket, unknown_id: Option<&str>) -> Result<String, Failure> {
-        let homes = Vec::from_iter(homes(bucket).await?);
+    async fn only_home(
+        bucket: &Bucket,
+        owners: &[Owner],
+        unknown_id: Option<&str>,
+    ) -> Result<String, Failure> {
+        let homes = Vec::from_iter(BTreeSet::from_iter(owners.iter().map(|one| one.home.clone())));
         let list = homes.join(", ");
         if homes.is_empty() || unknown_id.is_some() {
             for directory in bucket.list_directories("").await? {

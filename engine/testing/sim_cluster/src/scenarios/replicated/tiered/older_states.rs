@@ -6,7 +6,7 @@
 
 use crate::scenarios::replicated::tiered::standalone::{BROKER, Standalone, TABLE};
 use crate::scenarios::replicated::tiered::tools::{Objects, tool_config};
-use broker::remote_storage::restore::{RepairOptions, repair};
+use broker::remote_storage::restore::{RepairOptions, RestoreOptions, repair};
 use testkit::seeds::run_seeds;
 
 type Action = fn(&mut Standalone);
@@ -86,7 +86,7 @@ fn older_head(site: &mut Standalone) {
     let head = site.any_key(&older, "/head");
     site.cluster.bring_back(&older, &head);
     if site.below(3) == 0 {
-        return site.restore(Vec::new());
+        return site.restore(RestoreOptions::default());
     }
     site.restart_or_continue();
     site.repair_all();
@@ -122,7 +122,7 @@ fn older_snapshot(site: &mut Standalone) {
         site.cluster.store.remove(&snapshot);
         site.repair_all();
     }
-    site.restore(Vec::new());
+    site.restore(RestoreOptions::default());
 }
 
 fn older_volume(site: &mut Standalone) {
@@ -131,7 +131,7 @@ fn older_volume(site: &mut Standalone) {
     site.dir = backup;
     (0..2 + site.below(3)).for_each(|_| site.restart());
     let is_paused = site.cluster.is_paused(BROKER);
-    site.restore(Vec::new());
+    site.restore(RestoreOptions::default());
     site.check_records("an older volume");
     assert!(is_paused, "the health check misses an older volume");
 }
@@ -148,9 +148,9 @@ fn lost_object(site: &mut Standalone) {
 }
 
 fn skipped_topic(site: &mut Standalone) {
-    site.restore(vec![IDLE.to_owned()]);
+    site.restore(RestoreOptions { skipped_topics: vec![IDLE.to_owned()], ..Default::default() });
     site.advance();
-    site.restore(Vec::new());
+    site.restore(RestoreOptions::default());
 }
 
 fn run(seed: u64) {
@@ -169,7 +169,7 @@ fn run(seed: u64) {
         assert!(!site.cluster.is_paused(BROKER), "tiering stays paused after {name}");
         assert_eq!(site.cluster.faults(), [], "after {name}");
     }
-    site.restore(Vec::new());
+    site.restore(RestoreOptions::default());
     site.check_records("the last restore");
 }
 
@@ -177,4 +177,46 @@ fn run(seed: u64) {
 #[ignore = "many seeds: cargo xtask check --long --parts simulations"]
 fn documented_remedy_for_an_older_state_makes_every_intact_record_readable() {
     run_seeds("older_states", 14, run, |(), ()| ());
+}
+
+fn with_two_topics() -> Standalone {
+    let mut site = Standalone::new(0);
+    [IDLE, "log"].iter().for_each(|topic| site.create(topic));
+    site.settle();
+    site
+}
+
+#[test]
+fn objects_that_arrive_after_a_restore_stay_and_a_restore_without_a_cut_attaches_them() {
+    let mut site = with_two_topics();
+    let older = site.cluster.store.objects();
+    site.write("log");
+    site.settle();
+    site.stop();
+    let newer = site.cluster.store.objects();
+    site.cluster.bring_back(&older, "");
+    site.restore(RestoreOptions::default());
+    site.cluster.copy_missing(&newer);
+    site.restart();
+    for latest in [true, false] {
+        site.restore(RestoreOptions { latest, ..Default::default() });
+        site.check_records("a restore");
+        assert_eq!(site.cluster.faults(), []);
+    }
+}
+
+#[test]
+fn bucket_from_before_a_restore_pauses_the_restored_broker_until_it_is_repaired() {
+    let mut site = with_two_topics();
+    let older = site.cluster.store.objects();
+    site.restore(RestoreOptions::default());
+    let (_, newer) = site.advance();
+    site.cluster.bring_back(&older, "");
+    site.cluster.copy_missing(&newer);
+    site.restart();
+    site.check_paused();
+    site.repair_all();
+    assert!(!site.cluster.is_paused(BROKER) && site.cluster.faults().is_empty());
+    site.restore(RestoreOptions::default());
+    site.check_records("the repair");
 }

@@ -116,9 +116,8 @@ impl Standalone {
     }
 
     /// Restores into a new log directory, after an attempt that is killed at a random request.
-    pub(super) fn restore(&mut self, skipped_topics: Vec<String>) {
-        let options =
-            RestoreOptions { mode: RestoreMode::Force, skipped_topics, ..Default::default() };
+    pub(super) fn restore(&mut self, options: RestoreOptions) {
+        let options = RestoreOptions { mode: RestoreMode::Force, ..options };
         for is_killed in [true, false] {
             self.stop();
             self.dir.push('r');
