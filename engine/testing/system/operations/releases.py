@@ -13,6 +13,7 @@ from dataset import Dataset, committed
 from manual import follow, start_three
 from nodes import TOP, WEIR, free_port, until
 from procedures import lose_a_disk
+from released_buckets import bucket_of
 from rollback import rollback
 from runner import main
 
@@ -181,6 +182,8 @@ SCENARIOS[f"weir_cluster_lines_of_{WITH_HANDOVERS}"] = partial(
     released_inputs.weir_cluster_lines, RELEASES / WITH_HANDOVERS
 )
 SCENARIOS[f"mixed_agents_of_{WITH_BALANCER}"] = partial(mixed_agents, WITH_BALANCER)
+for commit in (WITH_HANDOVERS, WITH_BALANCER):
+    SCENARIOS[f"bucket_of_{commit}"] = partial(bucket_of, RELEASES / commit)
 for commit in (FIRST, WITH_CLUSTERS, WITH_HANDOVERS, WITH_BALANCER):
     for replay in released_inputs.REPLAYS:
         SCENARIOS[f"{replay.__name__}_of_{commit}"] = partial(replay, RELEASES / commit)
