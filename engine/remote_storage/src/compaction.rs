@@ -71,6 +71,17 @@ impl Head {
         fits && next.end.since(base) <= OFFSETS_MAX
     }
 
+    /// Whether a listed object is the result of compacting this orphan, alone or with others.
+    #[must_use]
+    pub fn has_compacted(&self, orphan: &Entry) -> bool {
+        self.entry_at(orphan.base()).is_some_and(|listed| {
+            let has_shrunk =
+                listed.offsets() != orphan.offsets() || listed.data_bytes < orphan.data_bytes;
+            let is_cleaned = listed.base() < self.cleaned_to && !listed.name.is_filler();
+            is_cleaned && orphan.end <= listed.end && has_shrunk
+        })
+    }
+
     /// Lists a compacted object in place of the objects with the same offsets. If it does not cover
     /// them exactly, this head object (the partition's manifest) becomes inconsistent and cannot be
     /// stored.

@@ -220,6 +220,18 @@ impl Evidence {
         Ok(evidence)
     }
 
+    /// Reads the progress of the last cluster that has run. An interrupted restore raises the
+    /// generation, and publishes none.
+    pub async fn of_last_cluster(archive: &Archive) -> Result<Self, Failure> {
+        for generation in (0..=archive.generation).rev() {
+            let evidence = Self::of_progress(archive, generation).await?;
+            if evidence.has_brokers {
+                return Ok(evidence);
+            }
+        }
+        Ok(Self::default())
+    }
+
     /// Reads the upload progress, the histories of offset commits and the time of the stored
     /// restore point. The keys of objects that are lost or corrupt are added to `corrupt`.
     pub async fn read_with_cut(archive: &Archive) -> Result<(Self, Option<i64>), Failure> {

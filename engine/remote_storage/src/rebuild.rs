@@ -1,5 +1,5 @@
 //! Derives a partition's head (its manifest in the bucket) from its data objects, if the stored head
-//! is lost or lacks records that they have. The check, the repair and the restore all use it.
+//! is lost or lacks records that they have. The tools and unclean leaders all use it.
 
 use crate::builder::header_crc;
 use crate::chain::{Piece, chain, writer_of};
@@ -45,11 +45,22 @@ pub struct Rebuilt {
     pub head: Head,
     /// The objects that the stored head does not list.
     pub attached: Vec<Entry>,
+    /// The offsets for which only an object from before a compaction is left. Its keys may have been
+    /// deleted since, so the new head needs the operator's consent.
+    pub uncompacted: Vec<Range<Offset>>,
     /// The offsets that need a new object, because they are lost or are only a part of an object.
     pub unwritten: Vec<Piece>,
     /// Whether the stored head is certainly outdated. Otherwise the attached objects may belong to an
     /// upload that is in progress or was interrupted.
     pub is_certain: bool,
+}
+
+impl Rebuilt {
+    /// The first offsets for which only `weir remote repair` can store this head.
+    #[must_use]
+    pub fn needs_repair(&self) -> Option<&Range<Offset>> {
+        self.unwritten.first().map(|piece| &piece.offsets).or(self.uncompacted.first())
+    }
 }
 
 impl Inventory<'_> {
@@ -96,7 +107,8 @@ impl Inventory<'_> {
         let recorded = self.holdings.expected(self.id).unwrap_or_default().end;
         let writer = self.head.writer;
         // A leader claims the head before it uploads.
-        name.base < recorded || (name.generation, name.epoch) > (writer.generation, writer.epoch)
+        name.base.max(self.head.end) < recorded
+            || (name.generation, name.epoch) > (writer.generation, writer.epoch)
     }
 
     /// Whether an object after the head's end belongs to the log. One from before the last claim
@@ -152,12 +164,12 @@ impl Archive {
         Ok(None)
     }
 
-    /// Returns `None` if the objects add nothing to the stored head. For an intact head that no
-    /// object continues or precedes, it sends no request.
+    /// Returns `None` if the objects add nothing to the stored head. For an intact head without
+    /// orphans, it sends no request.
     pub async fn rebuild(&self, found: &Inventory<'_>) -> Result<Option<Rebuilt>, Failure> {
         let (&Inventory { id, head, listing, .. }, needed) = (found, found.needed());
-        let is_continued =
-            listing.orphans(head).any(|(name, _)| name.base >= head.end && found.continues(name));
+        // A merged object can start inside the head and end after it, so its name decides nothing.
+        let is_continued = listing.orphans(head).any(|(name, _)| found.continues(name));
         let offsets = needed.start.min(head.start)..needed.end.max(head.end);
         if head.is_closed || !is_continued && found.serves(&offsets, offsets.start) {
             return Ok(None);
@@ -183,12 +195,16 @@ impl Archive {
         let is_certain = names_deleted
             || needed.end > head.end
             || added.any(|piece| {
-                piece.offsets.start < head.end
+                let listed = piece.offsets.start..piece.offsets.end.min(head.end);
+                !listed.is_empty() && !found.serves(&listed, needed.start)
                     || piece.source.is_some_and(|entry| found.was_listed(entry.name))
             });
+        let attached = Vec::from_iter(pieces.iter().filter_map(|one| one.source).filter(is_orphan));
+        let uncompacted = attached.iter().filter(|entry| head.has_compacted(entry));
         Ok(Some(Rebuilt {
+            uncompacted: uncompacted.map(Entry::offsets).collect(),
             head: self.head_of(id, head, &pieces, needed.start).await?,
-            attached: pieces.iter().filter_map(|piece| piece.source).filter(is_orphan).collect(),
+            attached,
             unwritten: pieces.into_iter().filter(|piece| piece.whole().is_none()).collect(),
             is_certain,
         }))

@@ -8,10 +8,12 @@ use crate::replication::resync;
 use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use config::logging::{info, warning};
-use model::{LeaderEpoch, Marker, Offset};
+use model::{LeaderEpoch, Marker, Offset, TopicPartition};
 use partition::{Aborted, Producers};
 use remote_storage::failure::Failure;
+use remote_storage::holdings::Holdings;
 use remote_storage::objects::{Archive, StoredHead};
+use remote_storage::rebuild::Inventory;
 use remote_storage::{Head, Writer};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -102,7 +104,7 @@ pub(super) async fn reconcile(
     let (archive, id, log_end) =
         (shard.remote.despite_pause().await?, hosted.id, hosted.log.log_end());
     let writer = Writer { generation: archive.generation, epoch, token: shard.node.remote.token() };
-    let stored = archive.head(id).await?;
+    let stored = Box::pin(complete_head(shard, &archive, id)).await?;
     let mut head = Head::clone(&stored.head);
     eviction::evict_gaps(&archive, hosted, &head).await?;
     let differs = match agreement::check(shard, hosted, &head).await {
@@ -132,6 +134,37 @@ pub(super) async fn reconcile(
         offset = head.end
     );
     discard(shard, hosted, epoch, log_end).await
+}
+
+/// Reads a head, and adds the objects that continue it. A leader with a short log cannot notice that
+/// the head is older or lost, and would reuse their offsets.
+async fn complete_head(
+    shard: &Shard,
+    archive: &Archive,
+    id: TopicPartition,
+) -> Result<StoredHead, Failure> {
+    let (stored, listing) = (archive.head(id).await?, &archive.listing(id).await?);
+    let head = &*stored.head;
+    if listing.orphans(head).next().is_none() {
+        return Ok(stored);
+    }
+    let holdings = &Holdings::read(archive).await?;
+    let found = Inventory { id, head, listing, holdings, is_uploading: false, allows_late: false };
+    let rebuilt = archive.rebuild(&found).await?;
+    let Some(rebuilt) = rebuilt.filter(|rebuilt| rebuilt.head.end > head.end) else {
+        return Ok(stored);
+    };
+    let is_compacted =
+        shard.image().by_id.get(&id.topic_id).is_none_or(|one| one.compaction.is_some());
+    match rebuilt.needs_repair() {
+        // The first upload of a compacted log must become visible as a whole.
+        None if !rebuilt.is_certain && is_compacted && head.entries.is_empty() => Ok(stored),
+        None => Ok(StoredHead { head: Rc::new(rebuilt.head), ..stored }),
+        Some(_) if !rebuilt.is_certain => Ok(stored),
+        Some(_) => Err(Failure::Mismatch(
+            "the head is lost or outdated, so the new leader takes no writes; run `weir remote repair`".to_owned(),
+        )),
+    }
 }
 
 fn is_unclean(shard: &Shard, hosted: &HostedPartition) -> bool {

@@ -26,7 +26,8 @@ pub(super) struct Cut {
     /// `--latest`, or for a bucket that only brokers with data format 6 have written.
     pub(super) ms: Option<i64>,
     evidence: Evidence,
-    topics: CutTopics,
+    /// The partitions that may lack transactions from before `ms`.
+    behind: Vec<String>,
 }
 
 impl Cut {
@@ -43,7 +44,11 @@ impl Cut {
             return Err(Failure::Mismatch(format!("{key} is missing or corrupt; {WITHOUT_CUT}")));
         }
         let latest = |stored_ms| evidence.latest_cut(&topics, stored_ms, runtime::clock::unix_ms());
-        Ok(Self { ms: stored_ms.map(latest), evidence, topics })
+        let (ms, last) = (stored_ms.map(latest), Evidence::of_last_cluster(&source.archive).await?);
+        let has_transactions =
+            source.metadata.topics().any(|(_, one)| one.name == TRANSACTIONS_TOPIC);
+        let behind = ms.map_or(Vec::new(), |ms| last.incomplete(&topics, ms, has_transactions));
+        Ok(Self { ms, evidence, behind })
     }
 
     /// Returns where a partition must end to match the restore point, if that is before the end of
@@ -114,25 +119,19 @@ impl Cut {
 
     /// Adds the time as of which transactions are restored to the report, with a list of what is
     /// therefore not restored.
-    pub(super) fn describe(&self, source: &Source, report: &mut RestoreReport) {
+    pub(super) fn describe(&self, report: &mut RestoreReport) {
         report.cut_ms = self.ms;
-        let Some(ms) = self.ms else {
+        if self.ms.is_none() {
             let message = "There is no consistent cut. A transaction may be restored in only some of \
                            its partitions, and a group's offsets may be ahead of its output. \
                            Transactional ids are not restored.";
             return report.not_restored.push(Loss::general("transactions", message));
-        };
+        }
         let message = "Transactions that were committed after the cut are dropped, with their \
                        offsets. Transactional ids are not restored.";
         report.not_restored.push(Loss::general("transactions", message));
         let message = "The uploads of these partitions were off, delayed or behind the cut, so they \
                        may lack their part of earlier transactions.";
-        let has_transactions =
-            source.metadata.topics().any(|(_, one)| one.name == TRANSACTIONS_TOPIC);
-        report.not_restored.extend(Loss::of(
-            "behind_cut",
-            message,
-            self.evidence.incomplete(&self.topics, ms, has_transactions),
-        ));
+        report.not_restored.extend(Loss::of("behind_cut", message, self.behind.clone()));
     }
 }

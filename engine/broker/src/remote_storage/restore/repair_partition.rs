@@ -112,6 +112,13 @@ impl Partition<'_> {
             );
             add("skip_offsets", action, !self.skip_lost);
         }
+        for offsets in found.rebuilt.iter().flat_map(|rebuilt| &rebuilt.uncompacted).map(text_of) {
+            let action = format!(
+                "use the offsets {offsets} of {name} from before their compaction, because the \
+                 compacted object is lost; deleted keys may return"
+            );
+            add("attach_objects", action, !self.skip_lost);
+        }
         steps
     }
 

@@ -289,7 +289,7 @@ fn describe(
     report
         .not_restored
         .extend(source.holdings.is_behind.then(|| Loss::general("older_store", message)));
-    cut.describe(source, report);
+    cut.describe(report);
     let (layout, topics) = (&source.archive.layout, &plan.catalog.topics[..]);
     group_offsets::restore((survey, layout, cut), (topics, extents), clock::unix_ms(), report)
 }

@@ -286,8 +286,8 @@ async fn read_partition(
     if let Some(loss) = found.loss {
         return Err(unusable(loss));
     }
-    if let Some(piece) = found.rebuilt.iter().flat_map(|rebuilt| &rebuilt.unwritten).next() {
-        return Err(unusable(&format!("without the offsets {}", text_of(&piece.offsets))));
+    if let Some(offsets) = found.rebuilt.as_ref().and_then(|rebuilt| rebuilt.needs_repair()) {
+        return Err(unusable(&format!("without the offsets {}", text_of(offsets))));
     }
     let (extent, _) = Extent::read(&source.archive, id, found.head()).await?;
     let name = format!("{topic}-{}", id.partition);

@@ -220,3 +220,38 @@ fn bucket_from_before_a_restore_pauses_the_restored_broker_until_it_is_repaired(
     site.restore(RestoreOptions::default());
     site.check_records("the repair");
 }
+
+/// A stopped broker whose bucket has a compacted topic from two times. Returns both states.
+fn with_mixed_table() -> (Standalone, Objects, Objects) {
+    let mut site = Standalone::new(0);
+    site.create(TABLE);
+    site.settle();
+    let older = site.cluster.store.objects();
+    (0..3).for_each(|_| site.write(TABLE));
+    site.settle();
+    site.stop();
+    let newer = site.cluster.store.objects();
+    site.cluster.copy_missing(&older);
+    (site, older, newer)
+}
+
+#[test]
+fn restore_attaches_a_merged_object_that_starts_inside_an_older_head() {
+    let (mut site, older, newer) = with_mixed_table();
+    let first = newer.iter().filter(|(key, _)| key.contains("-00000000000000000000-"));
+    site.cluster.bring_back(&older, "");
+    site.cluster.copy_missing(&first.map(|(key, bytes)| (key.clone(), bytes.clone())).collect());
+    site.restore(RestoreOptions::default());
+    let key = site.any_key(&older, "/head");
+    let head = |bytes: &[u8]| remote_storage::Head::decode(bytes).unwrap();
+    let merged_end = head(&newer[&key]).entries[0].end;
+    assert!(merged_end > head(&older[&key]).end);
+    assert_eq!(head(&site.cluster.store.get(&key).unwrap()).end, merged_end);
+}
+
+#[test]
+fn repair_needs_consent_to_use_an_object_from_before_its_compaction() {
+    let (mut site, _, newer) = with_mixed_table();
+    site.cluster.store.remove(newer.keys().find(|key| key.ends_with(".data")).unwrap());
+    assert!(site.cluster.repair(false).iter().any(|action| action.contains("keys may return")));
+}

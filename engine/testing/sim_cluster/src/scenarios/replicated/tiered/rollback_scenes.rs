@@ -1,8 +1,11 @@
 //! Scenarios in which a cluster's store, or the state of its brokers, has gone back in time.
 
 use crate::clients::leaders::address_of;
+use crate::scenarios::replicated::tiered::cluster::STORE;
+use crate::scenarios::replicated::tiered::restored::standalone_config;
 use crate::scenarios::replicated::tiered::stage::{Stage, batch, produce};
 use crate::scenarios::replicated::tiered::standalone::{BROKER, Standalone};
+use broker::remote_storage::restore::{RestoreMode, RestoreOptions, restore};
 use object_store::fake::{FakeStore, Fault, Operation};
 
 impl Stage {
@@ -131,4 +134,38 @@ fn objects_in_transit_are_deleted_after_a_start_although_no_topic_uses_the_bucke
     keys.iter().for_each(|key| stage.store.insert(key, vec![0]));
     stage.rejoin(1);
     stage.until("the cleanup", |stage| keys.iter().all(|key| !stage.store.contains(key)));
+}
+
+#[test]
+fn unclean_leader_continues_after_the_objects_that_an_older_or_lost_head_lacks() {
+    for is_lost in [false, true] {
+        let mut stage = Stage::replicated();
+        stage.write_and_upload(3);
+        stage.kill(2);
+        let older = if is_lost { Default::default() } else { stage.store.objects() };
+        stage.write_and_upload(9);
+        [3, 1].into_iter().for_each(|broker| stage.kill(broker));
+        stage.bring_back(&older, &stage.head_key());
+        stage.start_as_unclean_leader(2);
+        stage.write_and_upload(12);
+        stage.check_records(0);
+    }
+}
+
+#[test]
+fn every_attempt_of_a_restore_names_the_partitions_whose_uploads_are_off() {
+    let mut stage = Stage::replicated();
+    stage.write_and_upload(3);
+    stage.set("remote.log.copy.disable", "true");
+    stage.run.run_client(async |mut leaders| while leaders.init("x").await.is_none() {});
+    stage.pass(2_500);
+    (1..=3).for_each(|broker| stage.kill(broker));
+    stage.store.clear_faults();
+    for dir in ["/first", "/second"] {
+        let options = RestoreOptions { mode: RestoreMode::Force, ..Default::default() };
+        let config = standalone_config(STORE, BROKER, dir);
+        let report = stage.run.run_client(async move |_| restore(&config, &options).await).unwrap();
+        let behind = report.not_restored.iter().find(|loss| loss.kind == "behind_cut");
+        assert_eq!(behind.unwrap().names, ["tiered-0"]);
+    }
 }
