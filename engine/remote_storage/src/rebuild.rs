@@ -99,7 +99,8 @@ impl Inventory<'_> {
         };
         let evicted = holdings.evicted.get(id).cloned().unwrap_or_default();
         let reported = holdings.starts.get(&id.to_string()).copied().map_or(start, Offset);
-        start.max(recorded).max(reported).max(evicted.start)..evicted.end
+        let of_lost_head = holdings.expected(*id).filter(|_| head.sequence == 0);
+        start.max(recorded).max(reported).max(evicted.start)..of_lost_head.unwrap_or(evicted).end
     }
 
     /// Whether an object after the head's end is known to have been part of the log.

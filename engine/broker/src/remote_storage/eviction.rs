@@ -41,8 +41,8 @@ async fn check_objects(
 ) -> Result<(), Failure> {
     let local_start = hosted.log.log_start();
     for entry in head.entries_from(local_start).iter().take_while(|entry| entry.base() < end) {
-        let is_local = entry.base().max(hosted.log_start()) >= local_start;
-        let hides_records = entry.name.is_filler() && is_local && hosted.role() == Role::Leader;
+        let hides_records = entry.name.is_filler() && hosted.role() == Role::Leader;
+        let is_local = hides_records || entry.base().max(hosted.log_start()) >= local_start;
         if !hides_records && unless_lost(archive.footer(hosted.id, entry).await)?.is_some() {
             continue;
         }

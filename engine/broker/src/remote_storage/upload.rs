@@ -13,7 +13,7 @@ use model::{LeaderEpoch, Offset};
 use partition::Producers;
 use remote_storage::builder::{NewObject, ObjectBuilder, header_crc};
 use remote_storage::failure::Failure;
-use remote_storage::{Chunk, Head};
+use remote_storage::{Chunk, Entry, Head, ObjectName};
 use runtime::{Slice, clock};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -167,6 +167,7 @@ pub(super) async fn upload_due(
     let (mut head, start) = (Head::clone(&leader.head()), hosted.log_start());
     if let Some(base) = hosted.tier.lost_object.take().filter(|base| Some(*base) == lost) {
         head.truncate(base);
+        Box::pin(shorten_filler(leader, &mut head)).await?;
         if head.end.max(start) < hosted.log.log_start() {
             return Ok(false);
         }
@@ -184,6 +185,20 @@ pub(super) async fn upload_due(
         leader.state.pending_since_ms = Some(now_ms);
     }
     Ok(is_uploaded)
+}
+
+/// If `head` was truncated at a filler whose later offsets are still local, appends the part of the
+/// filler that precedes the local log.
+async fn shorten_filler(leader: &mut Leadership<'_>, head: &mut Head) -> Result<(), Failure> {
+    let (stored, id, end) = (leader.head(), leader.hosted.id, leader.hosted.log.log_start());
+    let filler = stored.entry_at(head.end).filter(|one| one.name.is_filler() && end < one.end);
+    let Some(filler) = filler.filter(|_| head.end < end) else { return Ok(()) };
+    let part = Entry { name: ObjectName { base: head.end, ..filler.name }, end, ..*filler };
+    let listing = leader.archive.listing(id).await?;
+    let (object, _) = leader.archive.salvage(id, (&stored, &listing), &part, filler).await?;
+    let epochs = Vec::from_iter(stored.epochs.iter().copied().filter(|(_, start)| *start < end));
+    head.append(leader.put_object(object).await?, &epochs, 0);
+    Ok(())
 }
 
 async fn upload(leader: &mut Leadership<'_>, mut head: Head, plan: &Due) -> Result<bool, Failure> {

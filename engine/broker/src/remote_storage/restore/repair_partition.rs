@@ -34,7 +34,10 @@ impl Partition<'_> {
             !rebuilt.is_certain && found.stored.entries.is_empty() && self.is_compacted()
         });
         let mut head = found.head().clone();
-        let mut steps = self.head_steps(&found, &mut head);
+        if found.loss.is_some() && head.entries.is_empty() {
+            head.start_at(self.source.holdings.ranges.get(&id).map_or(head.start, |one| one.start));
+        }
+        let mut steps = self.head_steps(&found, &head);
         for entry in &found.head().entries {
             let mut unwritten = found.rebuilt.iter().flat_map(|rebuilt| &rebuilt.unwritten);
             let source =
@@ -76,22 +79,11 @@ impl Partition<'_> {
     }
 
     /// The steps that change only the head.
-    fn head_steps(&self, found: &Examination, head: &mut Head) -> Vec<RepairStep> {
+    fn head_steps(&self, found: &Examination, head: &Head) -> Vec<RepairStep> {
         let (Self { source, id, name, .. }, mut steps) = (self, Vec::new());
         let mut add = |kind, action, refused| {
             steps.push(RepairStep { kind, key: source.archive.layout.head(*id), action, refused });
         };
-        let lost = source.holdings.lost_tail(*id, head);
-        if found.loss.is_some() && head.entries.is_empty() {
-            head.start_at(source.holdings.ranges.get(id).map_or(head.start, |range| range.end));
-            if let Some(offsets) = lost.as_ref().map(text_of) {
-                let action = format!(
-                    "skip the offsets {offsets} of {name}, because its head and all its objects are missing"
-                );
-                add("skip_offsets", action, !self.skip_lost);
-                return steps;
-            }
-        }
         let count = found.rebuilt.as_ref().map_or(0, |rebuilt| rebuilt.attached.len());
         let offsets = format!("from offset {} to the end offset {}", head.start, head.end);
         if found.loss.is_some() {
@@ -105,7 +97,7 @@ impl Partition<'_> {
         } else if found.rebuilt.as_ref().is_some_and(|rebuilt| rebuilt.unwritten.is_empty()) {
             add("rebuild_head", format!("remove deleted records from the head of {name}"), false);
         }
-        if let Some(offsets) = lost.as_ref().map(text_of) {
+        if let Some(offsets) = source.holdings.lost_tail(*id, head).as_ref().map(text_of) {
             let action = format!(
                 "continue without the missing objects for the offsets {offsets} of {name}; if the \
                  leader cannot upload them again, it asks for another repair"

@@ -169,3 +169,22 @@ fn every_attempt_of_a_restore_names_the_partitions_whose_uploads_are_off() {
         assert_eq!(behind.unwrap().names, ["tiered-0"]);
     }
 }
+
+#[test]
+fn skipping_a_whole_partition_keeps_the_records_that_its_leader_has_locally() {
+    let mut stage = Stage::single();
+    stage.write_and_upload(6);
+    stage.until_evicted(1);
+    stage.set("local.retention.bytes", "-2");
+    stage.write_and_upload(9);
+    stage.pass(500);
+    stage.kill(1);
+    let local_start = stage.local_start(1);
+    stage.bring_back(&Default::default(), stage.head_key().strip_suffix("head").unwrap());
+    assert!(!stage.repair(false).is_empty() && stage.repair(true).is_empty());
+    stage.rejoin(1);
+    stage.set("local.retention.bytes", "1");
+    stage.until("eviction", |stage| stage.local_start(1) >= 12);
+    stage.written.retain(|(offset, _)| *offset >= local_start);
+    stage.check_records(0);
+}
