@@ -25,7 +25,7 @@ def bucket_of(release, site):
             site.weir("topic", "create", "history", "--partitions", "3", *tiered)
         values = [str(len(written) + n).encode() for n in range(100)]
         produce(node.address, "history", [(0, None, value) for value in values])
-        written += values
+        written.extend(values)
         until("the eviction", lambda: f"local_log_start_offset={len(written)}" in node.output())
         until("the snapshot", lambda: list(bucket.glob("*/state/metadata")))
         check_records()
