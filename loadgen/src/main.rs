@@ -94,6 +94,7 @@ fn main() -> ExitCode {
     if let Some(code) = embedded::serve_if_requested().or_else(sink::serve_if_requested) {
         return code;
     }
+    client::report_warnings_to(terminal::warn_once);
     let ended = cli::parse(std::env::args_os()).and_then(dispatch);
     let ending = ended.unwrap_or_else(|failure| {
         let message = format!("loadgen: {}", redaction::message(failure.message.trim_end()));

@@ -51,6 +51,7 @@ impl Where {
     /// The bootstrap brokers as HOST:PORT[,...], and the settings for connections to them.
     /// Warns on standard error about client properties that have no effect.
     pub fn resolve(&self) -> Result<(String, Settings), String> {
+        client::report_warnings_to(warn);
         let flags = &self.0;
         let profile = flags.profile.as_deref().map(profiles::find).transpose()?.unwrap_or_default();
         let config = match (&flags.command_config, &profile.command_config) {

@@ -39,7 +39,13 @@ fn lists(list: &str, name: &str) -> bool {
 pub fn is_security_setting(name: &str) -> bool {
     let prefixes =
         ["security.", "sasl.", "ssl.", "enable.ssl.", "config.providers", "weir.http.", JAAS_FILE];
-    prefixes.iter().any(|prefix| name.starts_with(prefix))
+    prefixes.iter().any(|prefix| without_registry_prefix(name).starts_with(prefix))
+}
+
+/// The `ssl.*` name of a schema registry's TLS setting. Other names stay as they are.
+fn without_registry_prefix(name: &str) -> &str {
+    let rest = name.strip_prefix(transport::REGISTRY_PREFIX);
+    rest.filter(|rest| rest.starts_with("ssl.")).unwrap_or(name)
 }
 
 /// Parses a client file. A file with librdkafka's names is UTF-8 and has no escapes, as in kcat.
@@ -68,6 +74,7 @@ pub fn parse_client_file(bytes: &[u8]) -> Result<Vec<Entry>, String> {
 /// by its line.
 pub(crate) fn unused(entries: &[Entry]) -> Vec<String> {
     let is_used = |Entry { name, value, .. }: &Entry| {
+        let name = without_registry_prefix(name);
         let is_kafka_handler = name.ends_with(".class") && value.starts_with("org.apache.kafka.");
         [JAVA, LIBRDKAFKA, JAAS_FILE, PROXY, NO_PROXY].iter().any(|list| lists(list, name))
             || name.starts_with("config.providers.")

@@ -9,12 +9,10 @@ use model::text::redacted;
 use percent_encoding::percent_decode_str;
 use properties::system_property;
 use runtime::blocking::on_thread;
-use rustls::ClientConfig;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use transport::Reloadable;
-use transport::tls::client_config;
+use transport::{Service, ServiceTls};
 
 const FILE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The settings that name a client's truststore.
@@ -59,16 +57,6 @@ pub(crate) fn has_truststore(settings: &BTreeMap<String, String>) -> bool {
     TRUSTSTORE_SETTINGS.iter().any(is_set)
 }
 
-/// The brokers' TLS settings as far as they apply to the provider. A setting that relaxes the
-/// verification of brokers is left out, because the provider receives the client secret.
-pub(crate) fn inherited_settings(
-    of_brokers: &BTreeMap<String, String>,
-) -> BTreeMap<String, String> {
-    let mut settings = of_brokers.clone();
-    settings.retain(|name, _| name.starts_with("ssl.") && !name.starts_with("ssl.endpoint."));
-    settings
-}
-
 /// The path of a `file:` URL.
 pub(crate) fn file_of(url: &str) -> Option<PathBuf> {
     let (_, path) =
@@ -100,7 +88,7 @@ pub struct KeySetSource {
 
 enum Location {
     File(PathBuf),
-    Http(HttpRequest, Option<Box<Reloadable<ClientConfig>>>),
+    Http(HttpRequest),
 }
 
 impl KeySetSource {
@@ -120,13 +108,10 @@ impl KeySetSource {
                 })?;
                 Location::File(path)
             }
-            (None, Some(scheme @ ("http" | "https"))) => {
-                let tls = Reloadable::new(&tls_settings(login), client_config).map(Box::new);
-                // An http URL needs TLS only if it redirects, so it starts even without a
-                // truststore.
-                let tls = if scheme == "https" { Some(tls?) } else { tls.ok() };
+            (None, Some("http" | "https")) => {
+                let tls = ServiceTls::new(Service::IdentityProvider(login), &tls_settings(login));
                 let request = HttpRequest::get(url)?.response_bytes_max(KEY_SET_BYTES_MAX);
-                Location::Http(request.without_retries().through(proxies), tls)
+                Location::Http(request.without_retries().through(proxies).with_tls(tls)?)
             }
             _ => return Err("the URL must start with https://, http:// or file:".to_owned()),
         };
@@ -152,10 +137,7 @@ impl KeySetSource {
     pub async fn fetch(&self) -> Result<KeySet, KeySetError> {
         let text = match &self.location {
             Location::File(path) => read_file(path).await,
-            Location::Http(request, tls) => {
-                let tls = tls.as_ref().map(|tls| tls.now(|_| ()));
-                request.clone().send(tls).await.map_err(with_jaas_remedy)
-            }
+            Location::Http(request) => request.clone().send().await.map_err(with_jaas_remedy),
         };
         KeySet::parse(&text.map_err(KeySetError::Unavailable)?)
     }
@@ -164,35 +146,4 @@ impl KeySetSource {
 /// Says where the truststore of a provider is set, which differs from that of a broker.
 pub(crate) fn with_jaas_remedy(failure: RequestFailure) -> String {
     failure.message + if failure.is_untrusted { ", as an option in sasl.jaas.config" } else { "" }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_setting_that_relaxes_the_verification_of_brokers_applies_to_the_provider() {
-        let of_brokers = [
-            ("enable.ssl.certificate.verification", "false"),
-            ("ssl.endpoint.identification.algorithm", ""),
-            ("ssl.enabled.protocols", "TLSv1.3"),
-            ("ssl.truststore.location", "ca.pem"),
-        ];
-        let of_brokers = of_brokers.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        assert_eq!(
-            inherited_settings(&of_brokers.clone().into()),
-            of_brokers[2..].iter().cloned().collect()
-        );
-    }
-
-    #[test]
-    fn http_url_keeps_the_truststore_of_its_jaas_entry_for_a_redirect_to_https() {
-        let pem =
-            rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap().cert.pem();
-        let mut login = Login::read("Module required;").unwrap();
-        login.options.insert("ssl.truststore.certificates".to_owned(), pem);
-        let source =
-            KeySetSource::new("http://localhost/keys", &login, Proxies::default()).unwrap();
-        assert!(matches!(source.location, Location::Http(_, Some(_))));
-    }
 }

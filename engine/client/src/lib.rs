@@ -46,4 +46,5 @@ pub use runtime::timer::within;
 pub use settings::{CommandConfig, Security, Settings};
 pub use snapshots::{Fetcher, fetch_snapshot};
 pub use transport::Stream;
+pub use transport::report_warnings_to;
 pub use writer::{Acks, NewRecord, TopicWriter, WriteFailures};

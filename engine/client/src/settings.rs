@@ -8,14 +8,15 @@ use crate::sasl::Credentials;
 use crate::tokens::{TOKEN_URL, Tokens};
 use auth::jaas::Login;
 use auth::scram::Hash;
+use http::HttpRequest;
+use http::proxy::Proxies;
 use rustls::ClientConfig;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
-use transport::Reloadable;
-use transport::tls::{ClientTls, client_tls};
+use transport::{BrokerTls, REGISTRY_PREFIX, Service, ServiceTls, TlsFiles};
 
 /// The settings of all connections of a client. Clones share the `Security`.
 #[derive(Clone, Default)]
@@ -97,22 +98,33 @@ impl CommandConfig {
 /// A client's TLS and SASL configuration. Both are optional.
 #[derive(Default)]
 pub struct Security {
-    pub(crate) tls: Option<Arc<Reloadable<ClientTls>>>,
+    pub(crate) tls: Option<BrokerTls>,
+    /// The TLS and proxy settings from which a schema registry takes its own.
+    for_registry: BTreeMap<String, String>,
     pub(crate) login: Option<(&'static str, CredentialSource)>,
 }
 
 impl Security {
-    /// The current TLS configuration, or `None` for a plaintext protocol.
-    #[must_use]
-    pub fn tls(&self) -> Option<Arc<ClientConfig>> {
-        self.tls.as_ref().map(|tls| Arc::clone(&tls.now(|_| ()).config))
+    /// The current TLS configuration for brokers, or `None` for a plaintext protocol.
+    pub(crate) fn tls(&self) -> Option<Arc<ClientConfig>> {
+        self.tls.as_ref().map(BrokerTls::config)
     }
 
-    /// As `Reloadable::reload`, for the keystore and truststore. A client without TLS returns
-    /// `None`.
+    /// The keystore, truststore and CRLs for brokers, or `None` for a plaintext protocol.
     #[must_use]
-    pub fn reload_tls(&self) -> Option<Result<bool, String>> {
-        self.tls.as_ref().map(|tls| tls.reload())
+    pub fn tls_files(&self) -> Option<TlsFiles> {
+        self.tls.as_ref().map(BrokerTls::files)
+    }
+
+    /// Applies the TLS and proxy settings of a schema registry to a request.
+    ///
+    /// # Errors
+    /// The message names the invalid setting and the remedy.
+    pub fn to_registry(&self, request: HttpRequest) -> Result<HttpRequest, String> {
+        let proxies = Proxies::of(&|name| self.for_registry.get(name).cloned())?;
+        proxies.warnings.iter().for_each(|warning| transport::warn(warning));
+        let request = request.through(proxies).trust_remedy(REGISTRY_REMEDY);
+        request.with_tls(ServiceTls::new(Service::SchemaRegistry, &self.for_registry))
     }
 
     /// Applies the dynamic TLS settings of the listener whose settings this client shares.
@@ -120,12 +132,6 @@ impl Security {
         let of_tls =
             overrides.clone().into_iter().filter(|(name, _)| name.starts_with("ssl.")).collect();
         self.tls.iter().for_each(|tls| tls.set_overrides(&of_tls));
-    }
-
-    /// As `Reloadable::is_stale`.
-    #[must_use]
-    pub fn is_tls_stale(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.is_stale())
     }
 
     /// Whether the client authenticates with OAUTHBEARER.
@@ -173,6 +179,8 @@ impl std::fmt::Debug for Security {
     }
 }
 
+const REGISTRY_REMEDY: &str = "; set schema.registry.ssl.truststore.location in --command-config, or \
+    SSL_CERT_FILE if that file names no truststore";
 const MECHANISMS: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER";
 
 impl Security {
@@ -192,13 +200,13 @@ impl Security {
                 return Err(why.to_owned());
             }
         };
-        Ok(Self {
-            tls: has_tls
-                .then(|| Reloadable::new(&with_jvm_truststore(properties.clone()), client_tls))
-                .transpose()?
-                .map(Arc::new),
-            login: has_sasl.then(|| login_of(properties)).transpose()?,
-        })
+        let mut for_registry = with_jvm_truststore(properties.clone());
+        let tls = has_tls.then(|| BrokerTls::new(&for_registry)).transpose()?;
+        for_registry.retain(|name, _| {
+            let is_own = name.starts_with(REGISTRY_PREFIX) || name.starts_with("weir.http.");
+            is_own || has_tls && name.starts_with("ssl.")
+        });
+        Ok(Self { tls, for_registry, login: has_sasl.then(|| login_of(properties)).transpose()? })
     }
 }
 

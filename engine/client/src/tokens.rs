@@ -2,8 +2,8 @@
 //! unsecured tokens for testing.
 
 use crate::identity_provider::{
-    TRUSTSTORE_SETTINGS, check_allowed, file_of, has_truststore, inherited_settings, read_file,
-    tls_settings, with_jaas_remedy,
+    TRUSTSTORE_SETTINGS, check_allowed, file_of, has_truststore, read_file, tls_settings,
+    with_jaas_remedy,
 };
 use crate::token_cache::{Issued, TokenCache};
 use auth::jaas::Login;
@@ -14,13 +14,12 @@ use http::proxy::Proxies;
 use http::{HttpRequest, basic, percent_encoded};
 use model::text::redacted;
 use runtime::clock;
-use rustls::ClientConfig;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use transport::tls::client_config;
+use transport::{Service, ServiceTls};
 
 /// The lifetime of a token that does not state one.
 const LIFETIME_S: f64 = 300.0;
@@ -51,9 +50,8 @@ enum Source {
     Endpoint {
         url: String,
         request: Box<HttpRequest>,
-        tls: Arc<ClientConfig>,
-        /// The same settings with the system's truststore, for a provider that `tls` does not
-        /// trust.
+        /// The same settings with the system's truststore, for a provider that the request
+        /// does not trust.
         system_trust: Option<BTreeMap<String, String>>,
     },
 }
@@ -89,8 +87,10 @@ impl Tokens {
                 let header = authorization(&id, &secret, property(URLENCODE).as_deref())?;
                 // Java's clients use only the JAAS options, and librdkafka's files have none.
                 let own = tls_settings(login);
-                let inherited = own.is_empty().then(|| inherited_settings(properties));
-                let tls = client_config(inherited.as_ref().unwrap_or(&own))?;
+                let inherited = own.is_empty().then(|| properties.clone());
+                let shared = inherited.as_ref().unwrap_or(&own);
+                let request =
+                    request.with_tls(ServiceTls::new(Service::IdentityProvider(login), shared))?;
                 let mut system_trust = inherited.filter(has_truststore);
                 if let Some(settings) = &mut system_trust {
                     let is_of_brokers = |name: &str| {
@@ -102,7 +102,6 @@ impl Tokens {
                 Source::Endpoint {
                     url: redacted(&url),
                     request: Box::new(request.through(Proxies::of(&property)?)),
-                    tls,
                     system_trust,
                 }
             }
@@ -160,12 +159,14 @@ impl Source {
                 let text = text.map_err(|why| format!("token of {}: {why}", path.display()))?;
                 Ok(briefly(text.trim().to_owned()))
             }
-            Self::Endpoint { url, request, tls, system_trust } => {
-                let mut response = request.clone().send(Some(Arc::clone(tls))).await;
+            Self::Endpoint { url, request, system_trust } => {
+                let mut response = request.clone().send().await;
                 if response.as_ref().is_err_and(|failure| failure.is_untrusted)
-                    && let Some(Ok(tls)) = system_trust.as_ref().map(client_config)
+                    && let Some(settings) = system_trust
+                    && let Ok(request) =
+                        request.clone().with_tls(ServiceTls::new(Service::Other, settings))
                 {
-                    response = request.clone().send(Some(tls)).await;
+                    response = request.send().await;
                 }
                 let response = response
                     .map_err(|why| format!("no token from {url}: {}", with_jaas_remedy(why)))?;

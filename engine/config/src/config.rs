@@ -442,6 +442,14 @@ impl Config {
         clients.into_iter().filter_map(|(name, one)| Some((name, Arc::clone(one?)))).collect()
     }
 
+    /// The TLS files of each listener and of each kind of outgoing connection, with its name.
+    #[must_use]
+    pub fn tls_files(&self) -> Vec<(String, transport::TlsFiles)> {
+        let listeners = self.served_listeners().map(|(at, one)| (at.name.clone(), one.tls_files()));
+        let clients = self.clients().into_iter().map(|(name, one)| (name.into(), one.tls_files()));
+        listeners.chain(clients).filter_map(|(name, files)| Some((name, files?))).collect()
+    }
+
     /// The kinds of outgoing connections that authenticate with OAUTHBEARER.
     #[must_use]
     pub fn token_clients(&self) -> Vec<(&'static str, Arc<client::Security>)> {

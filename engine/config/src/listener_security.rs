@@ -185,7 +185,9 @@ impl Values {
         let listener_security = ListenerSecurity::new(*protocol, &settings, on_reload_error)
             .map_err(|why| format!("listener {name} ({}): {why}", protocol.name()))?;
         let has_crl = !settings["ssl.crl.location"].is_empty();
-        if has_crl && protocol.has_tls() && listener_security.crl_expiry_unix_seconds().is_none() {
+        if has_crl
+            && listener_security.tls_files().is_some_and(|files| files.crl_status().is_none())
+        {
             self.warn(format!(
                 "ssl.crl.location does not restrict the clients of the listener {name}, which asks \
                  for no certificate; see ssl.client.auth."

@@ -4,12 +4,10 @@ use crate::schema::Schema;
 use crate::source::Source;
 use http::{HttpRequest, percent_encoded};
 use runtime::clock::{self, Nanos};
-use rustls::ClientConfig;
 use serde::Deserialize;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The time for one schema with all its references.
@@ -48,7 +46,6 @@ struct Entry {
 /// A client of one schema registry. It only reads.
 pub struct Registry {
     request: HttpRequest,
-    tls: Option<Arc<ClientConfig>>,
     cache: RefCell<BTreeMap<u32, Entry>>,
     /// Why the registry last failed as a whole, and until when no request is sent to it.
     outage: RefCell<Option<(String, Nanos)>>,
@@ -63,14 +60,11 @@ struct Fetch {
 }
 
 impl Registry {
-    /// `url` is `http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]`. Without `tls`, the system's trust
-    /// store verifies the server.
-    ///
-    /// # Errors
-    /// The URL is malformed.
-    pub fn new(url: &str, tls: Option<Arc<ClientConfig>>) -> Result<Self, String> {
-        let request = HttpRequest::get(url)?.response_bytes_max(SCHEMA_BYTES_MAX);
-        Ok(Self { request, tls, cache: RefCell::default(), outage: RefCell::default() })
+    /// `request` has the registry's URL, and its TLS and proxy settings.
+    #[must_use]
+    pub fn new(request: HttpRequest) -> Self {
+        let request = request.response_bytes_max(SCHEMA_BYTES_MAX);
+        Self { request, cache: RefCell::default(), outage: RefCell::default() }
     }
 
     pub(crate) async fn schema(&self, id: u32) -> Result<Rc<Schema>, String> {
@@ -129,7 +123,7 @@ impl Registry {
 
     async fn get(&self, request: HttpRequest, fetch: &mut Fetch) -> Result<Response, String> {
         let left = Duration::from_secs(fetch.deadline.since(clock::now()).div_ceil(1_000_000_000));
-        let body = request.timeout(left).send(self.tls.clone()).await.map_err(|failure| {
+        let body = request.timeout(left).send().await.map_err(|failure| {
             if failure.status == Some(404) {
                 return "the registry does not have this schema".to_owned();
             }

@@ -9,16 +9,16 @@ use runtime::clock::{self, Nanos};
 use runtime::socket::Socket;
 use runtime::timer::within;
 use runtime::{Slice, names, race};
+use rustls::ClientConnection;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection};
 use std::cell::{Cell, RefCell};
 use std::fmt::Write as _;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
+use transport::ServiceTls;
 use transport::Stream;
 
 /// Idle connections are closed to stay within this number. The caller bounds the active ones.
@@ -61,7 +61,7 @@ pub struct Client {
     /// The server. The client ignores the path and the query.
     pub endpoint: Url,
     pub(crate) stall_timeout: Duration,
-    tls: Result<Arc<ClientConfig>, String>,
+    tls: Result<ServiceTls, String>,
     proxy: Option<Proxy>,
     pool: SharedPool,
     /// Idle connections with the time at which they expire, oldest first.
@@ -84,7 +84,7 @@ pub struct Response<'a> {
 impl Client {
     /// An error in `tls` fails each connection to an https endpoint, and is ignored for http.
     #[must_use]
-    pub fn new(endpoint: Url, tls: Result<Arc<ClientConfig>, String>) -> Self {
+    pub fn new(endpoint: Url, tls: Result<ServiceTls, String>) -> Self {
         Self {
             endpoint,
             stall_timeout: STALL_TIMEOUT,
@@ -233,7 +233,7 @@ impl Client {
         }
         let name = ServerName::try_from(self.endpoint.host.clone());
         let name = name.map_err(|error| TlsSettings(error.to_string()))?;
-        let session = ClientConnection::new(self.tls.clone().map_err(TlsSettings)?, name);
+        let session = ClientConnection::new(self.tls.clone().map_err(TlsSettings)?.config(), name);
         let session = session.map_err(|error| TlsSettings(error.to_string()))?;
         Stream::with_tls(socket, session.into(), Rc::clone(&self.pool)).await.map_err(Handshake)
     }

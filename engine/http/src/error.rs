@@ -71,7 +71,7 @@ impl ConnectError {
     #[must_use]
     pub fn suggests_plaintext(&self) -> bool {
         let Self::Handshake(error) = self else { return false };
-        let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+        let cause = transport::tls_error_of(error);
         error.kind() == io::ErrorKind::UnexpectedEof
             || matches!(cause, Some(rustls::Error::InvalidMessage(_)))
     }

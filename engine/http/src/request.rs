@@ -8,13 +8,10 @@ use crate::proxy::Proxies;
 use crate::url::{Url, percent_encoded};
 use runtime::buffer::SharedBytes;
 use runtime::{clock, timer};
-use rustls::ClientConfig;
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
-use transport::tls::client_config;
-use transport::{TRUSTSTORE_REMEDY, describe_error};
+use transport::{ServiceTls, TRUSTSTORE_REMEDY, describe_error};
 
 /// The default limit, which suits a page of metrics.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -43,7 +40,7 @@ const OAUTH_ERRORS: [&str; 6] = [
 /// As `HttpRequest::send`.
 pub async fn http_get(address: &str, path: &str) -> Result<String, String> {
     let request = HttpRequest::get(address)?.path(path).timeout(Duration::from_secs(5));
-    request.send_with_system_trust().await
+    request.send().await.map_err(String::from)
 }
 
 /// A request that is safe to repeat. It follows redirects and retries temporary failures.
@@ -57,10 +54,12 @@ pub struct HttpRequest {
     retries_max: u32,
     response_bytes_max: usize,
     proxies: Arc<Proxies>,
+    /// `None` means the system's truststore.
+    tls: Option<Result<ServiceTls, String>>,
     /// Whether the server may have been sent a secret, which its error text could repeat.
     has_secret: bool,
     /// The advice for a certificate that is not trusted.
-    trust_remedy: &'static str,
+    trust_remedy: Option<&'static str>,
 }
 
 struct Response {
@@ -88,7 +87,8 @@ impl HttpRequest {
             response_bytes_max: RESPONSE_BYTES_MAX,
             proxies: Arc::default(),
             has_secret,
-            trust_remedy: TRUSTSTORE_REMEDY,
+            tls: None,
+            trust_remedy: None,
         })
     }
 
@@ -145,25 +145,31 @@ impl HttpRequest {
         Self { authorization: Some(header), has_secret: true, ..self }
     }
 
-    /// As `send`, for a server to which no `ssl.*` setting applies.
+    /// Verifies the server with this configuration instead of the system's truststore.
     ///
     /// # Errors
-    /// As `send`.
-    pub async fn send_with_system_trust(self) -> Result<String, String> {
-        Self { trust_remedy: SYSTEM_TRUST_REMEDY, ..self }.send(None).await.map_err(String::from)
+    /// The configuration is an error, and the URL uses TLS. An http URL needs it only at a redirect.
+    pub fn with_tls(self, tls: Result<ServiceTls, String>) -> Result<Self, String> {
+        let tls = Some(if self.url.is_tls { Ok(tls?) } else { tls });
+        Ok(Self { tls, trust_remedy: self.trust_remedy.or(Some(TRUSTSTORE_REMEDY)), ..self })
     }
 
-    /// Sends the request and returns the body of the response. For https it uses `tls`, or else the
-    /// system's trust store.
+    /// Sets the advice that follows the error about an untrusted certificate.
+    #[must_use]
+    pub fn trust_remedy(self, remedy: &'static str) -> Self {
+        Self { trust_remedy: Some(remedy), ..self }
+    }
+
+    /// Sends the request and returns the body of the response.
     ///
     /// # Errors
     /// The server is unreachable, too slow, or responds with an error.
-    pub async fn send(mut self, tls: Option<Arc<ClientConfig>>) -> Result<String, RequestFailure> {
+    pub async fn send(mut self) -> Result<String, RequestFailure> {
         let until = clock::now() + self.timeout;
         let (mut retries, mut redirects) = (0, 0);
         loop {
             let left = Duration::from_nanos(until.since(clock::now()));
-            let (why, retry_after) = match self.attempt(tls.as_ref(), left).await? {
+            let (why, retry_after) = match self.attempt(left).await? {
                 Ok(response) if (200..300).contains(&response.status) => return Ok(response.body),
                 Ok(Response { status: status @ (301..=303 | 307 | 308), location, .. }) => {
                     redirects += 1;
@@ -216,15 +222,11 @@ impl HttpRequest {
     }
 
     /// One exchange. The outer error is final.
-    async fn attempt(
-        &self,
-        tls: Option<&Arc<ClientConfig>>,
-        timeout: Duration,
-    ) -> Result<Result<Response, Error>, String> {
+    async fn attempt(&self, timeout: Duration) -> Result<Result<Response, Error>, String> {
         self.url.check_target()?;
-        let tls = match tls {
-            Some(tls) => Ok(Arc::clone(tls)),
-            None if self.url.is_tls => Ok(client_config(&BTreeMap::new())?),
+        let tls = match &self.tls {
+            Some(tls) => tls.clone(),
+            None if self.url.is_tls => Ok(ServiceTls::trusting(None)?),
             None => Err("the URL does not use TLS".to_owned()),
         };
         let mut client = Client::new(self.url.clone(), tls).through(&self.proxies);
@@ -271,7 +273,8 @@ impl HttpRequest {
                 "the TLS handshake failed; check whether the URL needs http:// instead".to_owned()
             }
             Error::Io(error) | Error::Connect(_, ConnectError::Handshake(error)) => {
-                describe_error(&error).replace(TRUSTSTORE_REMEDY, self.trust_remedy)
+                describe_error(&error)
+                    .replace(TRUSTSTORE_REMEDY, self.trust_remedy.unwrap_or(SYSTEM_TRUST_REMEDY))
             }
             // The caller names the server.
             Error::Connect(_, cause) => cause.to_string(),

@@ -6,12 +6,10 @@ use crate::object::is_valid_key;
 use http::Url;
 use http::proxy::Proxies;
 use percent_encoding::percent_decode_str;
-use rustls::ClientConfig;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use transport::tls::client_config;
+use transport::ServiceTls;
 
 const URL: &str = "weir.remote.storage.url";
 pub(crate) const ENDPOINT: &str = "weir.remote.storage.endpoint";
@@ -41,7 +39,7 @@ pub(crate) struct S3Config {
     pub(crate) region: String,
     pub(crate) credentials: Source,
     /// Trusts the CA file. Without one, the truststore of the system applies.
-    pub(crate) tls: Option<Arc<ClientConfig>>,
+    pub(crate) tls: Option<ServiceTls>,
     /// The headers with which every PUT asks for server-side encryption.
     pub(crate) encryption: Vec<(&'static str, String)>,
     pub(crate) proxies: Proxies,
@@ -219,8 +217,6 @@ fn region(get: Lookup<'_>, env: Lookup<'_>) -> Result<String, String> {
     }
 }
 
-fn trusting(ca_file: String) -> Result<Arc<ClientConfig>, String> {
-    const SETTING: &str = "ssl.ca.location";
-    let properties = BTreeMap::from([(SETTING.to_owned(), ca_file)]);
-    client_config(&properties).map_err(|error| error.replace(SETTING, CA_FILE))
+fn trusting(ca_file: String) -> Result<ServiceTls, String> {
+    ServiceTls::trusting(Some(ca_file)).map_err(|error| error.replace("ssl.ca.location", CA_FILE))
 }

@@ -115,7 +115,7 @@ impl From<http::Error> for Failure {
 
 fn explain_handshake(failure: &ConnectError) -> Option<String> {
     let ConnectError::Handshake(error) = failure else { return None };
-    let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    let cause = transport::tls_error_of(error);
     if let Some(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature)) = cause {
         return Some(format!(
             "the server's certificate is not trusted; set {CA_FILE} to the certificate of its CA"

@@ -3,11 +3,9 @@
 use crate::config::{Location, StoreConfig};
 use crate::counters::{Counters, OperationCounts};
 use runtime::spare_chunks::SpareChunks;
-use rustls::ClientConfig;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use transport::tls::client_config;
+use transport::ServiceTls;
 
 /// The configuration, the results of the probe and the counters of an object store.
 pub struct Store {
@@ -16,7 +14,7 @@ pub struct Store {
     pub(crate) config: StoreConfig,
     pub(crate) counters: Arc<Counters>,
     /// The TLS configuration, or the reason why HTTPS cannot be used.
-    pub(crate) tls: Result<Arc<ClientConfig>, String>,
+    pub(crate) tls: Result<ServiceTls, String>,
     /// Whether the probe has seen the store reject a wrong CRC-32C.
     pub(crate) enforces_crc32c: AtomicBool,
     /// Whether the probe has seen that the store accepts `If-Match` only without quotes.
@@ -59,8 +57,8 @@ impl Store {
     }
 }
 
-fn system_tls() -> Result<Arc<ClientConfig>, String> {
-    client_config(&BTreeMap::new()).map_err(|_| {
+fn system_tls() -> Result<ServiceTls, String> {
+    ServiceTls::trusting(None).map_err(|_| {
         "the system has no CA certificates; install them, or set weir.remote.storage.ca.file"
             .to_owned()
     })

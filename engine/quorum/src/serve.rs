@@ -195,7 +195,7 @@ async fn serve_connection(node: Rc<Node>, socket: Socket) {
             race(serve_requests(&node, &connection, &stream, peer, login, &state), revoked).await;
         }
         Err(AdmissionError::Closed) => {}
-        Err(why) => node.on_login_failed(peer, Attempt::TLS, &why.to_string()),
+        Err(why) => node.on_login_failed(peer, Attempt::of_handshake(&why), &why.to_string()),
     }
     node.connections.forget(&connection);
     drop(connection);

@@ -1,6 +1,7 @@
 //! SASL authentication (KIP-43, KIP-152) and re-authentication (KIP-368) of an inbound connection.
 
 use crate::AdmissionError;
+use crate::CertificateName;
 use crate::PeerCertificate;
 use crate::token_validator::TokenValidator;
 use auth::Identity;
@@ -94,11 +95,20 @@ pub struct Attempt<'a> {
     pub mechanism: &'static str,
     /// The user that the client claimed to be.
     pub user: Option<&'a str>,
+    /// The certificate that the listener rejected.
+    pub certificate: Option<&'a CertificateName>,
 }
 
-impl Attempt<'_> {
+impl<'a> Attempt<'a> {
     /// A TLS handshake.
-    pub const TLS: Self = Self { mechanism: "TLS", user: None };
+    pub const TLS: Self = Self { mechanism: "TLS", user: None, certificate: None };
+
+    /// The TLS handshake that failed with this error.
+    #[must_use]
+    pub fn of_handshake(error: &'a AdmissionError) -> Self {
+        let AdmissionError::Certificate(_, name) = error else { return Self::TLS };
+        Self { certificate: name.as_ref(), ..Self::TLS }
+    }
 }
 
 enum State {
@@ -213,7 +223,7 @@ impl Login {
             }
             (State::Idle, None) => ("none", None),
         };
-        Attempt { mechanism, user }
+        Attempt { mechanism, user, certificate: None }
     }
 
     /// The size of the first frame, as `wire::frame::frame_bytes`, but with a lower limit for an
@@ -584,7 +594,10 @@ mod tests {
             let turn = ask(&mut login, &request, 2);
             assert!(matches!(&turn, Ok(Turn::Refused(..))), "{turn:?}");
             assert_eq!(decode_response::<SaslAuthenticateResponse>(&turn, 2).error_code, 58);
-            assert_eq!(login.attempt(), Attempt { mechanism: "PLAIN", user: Some("a") });
+            assert_eq!(
+                login.attempt(),
+                Attempt { mechanism: "PLAIN", user: Some("a"), certificate: None }
+            );
             assert!(ask(&mut login, &MetadataRequest::default(), 9).is_err());
         });
     }

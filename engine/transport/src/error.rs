@@ -1,5 +1,6 @@
 //! The reasons for which a listener does not admit a connection.
 
+use crate::trust::rejected_peer::CertificateName;
 use std::fmt;
 
 /// A failed TLS handshake, or a violation of the SASL protocol. It ends the connection.
@@ -13,7 +14,7 @@ pub enum AdmissionError {
     /// The handshake failed for this reason.
     Handshake(String),
     /// The peer's certificate is rejected, or yields no principal, for this reason.
-    Certificate(String),
+    Certificate(String, Option<CertificateName>),
     /// A SASL request cannot be decoded.
     Malformed(wire::WireError),
     /// The client sent an ordinary request before it authenticated.
@@ -42,7 +43,7 @@ impl fmt::Display for AdmissionError {
             }
             Self::Handshake(why) => return write!(out, "the TLS handshake failed: {why}"),
             Self::Malformed(error) => return error.fmt(out),
-            Self::Certificate(why) => why,
+            Self::Certificate(why, _) => why,
             Self::Closed => "the peer closed the connection during the handshake",
             Self::NotAuthenticated => "the client sent a request before it authenticated",
             Self::RepeatedApiVersions => "the client repeated ApiVersions before it authenticated",

@@ -3,9 +3,9 @@
 use crate::names::owner_of;
 use crate::stores::{self, Purpose};
 use crate::trust::certificate::Certificate;
+use crate::trust::crl::Crl;
 use crate::trust::der::Values;
 use crate::trust::path::validate;
-use crate::trust::revocation::RevocationLists;
 use crate::trust::warnings::problems;
 
 /// Parses the bytes as a PEM, JKS or PKCS12 keystore, without and with a store password. Without
@@ -30,5 +30,5 @@ pub fn path(bytes: &[u8]) {
 
 /// Reads a file of CRLs.
 pub fn crl(bytes: &[u8]) {
-    let _ = RevocationLists::parse(bytes).map(|lists| lists.expiry());
+    let _ = Crl::parse_file(bytes);
 }

@@ -6,6 +6,7 @@
 
 pub mod authenticator;
 mod cipher_suites;
+mod clients;
 mod error;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -25,12 +26,16 @@ mod suite_names;
 #[cfg(test)]
 mod tests;
 pub mod tls;
+mod tls_files;
 pub mod token_validator;
 mod trust;
 
+pub use clients::{BrokerTls, REGISTRY_PREFIX, Service, ServiceTls};
 pub use error::AdmissionError;
 pub use peer_certificate::PeerCertificate;
 pub use protocol::Protocol;
-pub use reload::Reloadable;
-pub use remedies::{TRUSTSTORE_REMEDY, describe_error, is_untrusted};
+pub use remedies::{TRUSTSTORE_REMEDY, describe_error, is_untrusted, tls_error_of};
 pub use stream::{PackedStream, Stream};
+pub use tls_files::{TlsFiles, report_warnings_to, warn};
+pub use trust::rejected_peer::CertificateName;
+pub use trust::revocation::CrlStatus;

@@ -3,24 +3,24 @@
 use crate::AdmissionError;
 use crate::authenticator::{Login, LoginLimits};
 use crate::names::{NameRules, owner_of};
-use crate::peer_certificate::Verifier;
-use crate::tls::{ListenerTls, listener_tls};
+use crate::reload::Reloadable;
+use crate::tls::{Loaded, listener_tls};
 use crate::token_validator::TokenValidator;
-use crate::trust::time::{date, now};
-use crate::{PeerCertificate, Protocol, Reloadable, Stream};
+use crate::trust::rejected_peer::{CertificateName, RejectedPeer};
+use crate::trust::usage::Role;
+use crate::{PeerCertificate, Protocol, Stream, TlsFiles};
 use auth::jaas::Login as Jaas;
 use auth::sasl_server::{Mechanism, Mechanisms};
 use auth::{ANONYMOUS, Identity};
 use runtime::receive_buffer::ReceivePool;
 use runtime::socket::Socket;
 use runtime::{clock, random, timer};
-use rustls::ServerConnection;
+use rustls::{ServerConfig, ServerConnection};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 /// A connection that has not completed the TLS handshake within this time is closed.
@@ -31,15 +31,13 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct ListenerSecurity {
     /// The listener's security protocol.
     pub protocol: Protocol,
-    tls: Option<Arc<Reloadable<ListenerTls>>>,
+    tls: Option<Arc<Reloadable<Loaded<ServerConfig>>>>,
     names: NameRules,
     /// The enabled SASL mechanisms and the PLAIN passwords.
     sasl: Option<Arc<Reloadable<Mechanisms>>>,
     /// Present if the listener enables OAUTHBEARER.
     tokens: Option<Arc<TokenValidator>>,
     limits: LoginLimits,
-    /// Set once `check_ready` has succeeded.
-    has_been_ready: Arc<AtomicBool>,
     /// The delay before a failed authentication is reported
     /// (`connection.failed.authentication.delay.ms`).
     pub failed_authentication_delay: Duration,
@@ -67,10 +65,10 @@ impl ListenerSecurity {
     ) -> Result<Self, String> {
         let text = |name: &str| properties.get(name).map_or("", String::as_str);
         let ms = |name: &str| text(name).parse().map(Duration::from_millis).unwrap_or_default();
-        let build = |settings: &BTreeMap<String, String>| mechanisms(settings).map(Arc::new);
         let of_sasl = |(name, _): &(String, String)| !name.starts_with("ssl.");
         let settings = properties.clone().into_iter().filter(of_sasl).collect();
-        let sasl = protocol.has_sasl().then(|| Reloadable::new(&settings, build)).transpose()?;
+        let build = || Reloadable::new(&settings, |all, _, _| mechanisms(all).map(Arc::new));
+        let sasl = protocol.has_sasl().then(build).transpose()?;
         let has_tokens =
             sasl.as_ref().is_some_and(|on| on.current().served.contains(&Mechanism::OauthBearer));
         let tokens = has_tokens.then(|| TokenValidator::of(properties)).transpose()?;
@@ -83,7 +81,6 @@ impl ListenerSecurity {
             sasl: sasl.map(Arc::new),
             tokens: tokens.map(Arc::new),
             limits: LoginLimits::of(properties),
-            has_been_ready: Arc::default(),
             failed_authentication_delay: ms("connection.failed.authentication.delay.ms"),
         })
     }
@@ -125,54 +122,21 @@ impl ListenerSecurity {
         self.tokens.as_ref()
     }
 
-    /// Reloads the listener's keystore, truststore and CRLs if their files have changed. Returns
-    /// whether it reloaded them, or why the changed files are unusable. A listener without TLS
-    /// returns `None`.
+    /// The listener's keystore, truststore and CRLs, if it uses TLS.
     #[must_use]
-    pub fn reload_tls(&self) -> Option<Result<bool, String>> {
-        self.tls.as_ref().map(|tls| tls.reload())
+    pub fn tls_files(&self) -> Option<TlsFiles> {
+        Some(TlsFiles(self.tls.clone()?))
     }
 
-    /// Whether `reload_tls` would read the listener's TLS files again, because they have changed or
-    /// a failed reload is due for a retry.
-    #[must_use]
-    pub fn is_tls_stale(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.is_stale())
-    }
-
-    /// The time at which the first of the listener's CRLs expires, in seconds since the Unix epoch.
-    #[must_use]
-    pub fn crl_expiry_unix_seconds(&self) -> Option<u64> {
-        let tls = self.tls.as_ref()?.current();
-        Some(tls.truststore.as_ref()?.revocation_lists.as_ref()?.expiry())
-    }
-
-    /// Describes the problem and its remedy if one of the listener's CRLs has expired.
-    #[must_use]
-    pub fn expired_crl(&self) -> Option<String> {
-        let expiry = self.crl_expiry_unix_seconds().filter(|expiry| *expiry < now())?;
-        Some(format!(
-            "a CRL in ssl.crl.location expired at {}, so the listener rejects the certificates of \
-             its CA; replace the file",
-            date(expiry)
-        ))
-    }
-
-    /// The listener's readiness check. It fails until the listener has once been able to
-    /// authenticate clients. A later loss of OAuth keys or of current CRLs does not fail it,
-    /// because that would take every node out of service at once, with all its listeners.
+    /// Checks that the listener has what it needs to authenticate clients.
     ///
     /// # Errors
-    /// The listener has never had an OAuth key, or never had current CRLs.
+    /// The listener has never had an OAuth key, or cannot load its dynamic settings.
     pub fn check_ready(&self) -> Result<(), String> {
         if self.tokens.as_ref().is_some_and(|tokens| !tokens.has_had_keys()) {
             return Err("it has not loaded an OAuth key set yet".to_owned());
         }
-        if !self.has_been_ready.load(Relaxed) {
-            self.tls.as_ref().map(|tls| tls.as_configured(self.on_reload_error)).transpose()?;
-            self.expired_crl().map_or(Ok(()), Err)?;
-            self.has_been_ready.store(true, Relaxed);
-        }
+        self.tls.as_ref().map(|tls| tls.as_configured(self.on_reload_error)).transpose()?;
         Ok(())
     }
 
@@ -180,7 +144,13 @@ impl ListenerSecurity {
     /// since the Unix epoch. Like a handshake, this reloads a keystore that has changed.
     #[must_use]
     pub fn certificate_expiry_unix_seconds(&self) -> Option<i64> {
-        self.tls.as_ref()?.now(self.on_reload_error).expiry_unix_seconds
+        self.tls
+            .as_ref()?
+            .now(self.on_reload_error)
+            .stores
+            .identities
+            .as_ref()?
+            .expiry_unix_seconds()
     }
 
     /// Admits a connection, after a TLS handshake if the listener uses TLS. `pool` provides the
@@ -206,21 +176,20 @@ impl ListenerSecurity {
                 let shaking = Stream::with_tls(socket, session.into(), Rc::clone(pool));
                 let shaken = timer::before(Some(clock::now() + HANDSHAKE_TIMEOUT), shaking).await;
                 let shaken = shaken.ok_or(AdmissionError::TimedOut(HANDSHAKE_TIMEOUT.as_secs()))?;
-                shaken.map_err(|error| match error.kind() {
-                    ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => AdmissionError::Closed,
-                    _ => AdmissionError::Handshake(error.to_string()),
-                })?
+                shaken.map_err(handshake_error)?
             }
         };
         let chain = stream.peer_chain();
-        let verifier = self.tls.clone().map(Verifier::Listener);
-        let certificate = verifier.map(|verifier| PeerCertificate::verify(verifier, &chain));
+        let certificate =
+            self.tls_files().map(|files| PeerCertificate::verify(files, Role::Client, &chain));
         // On a SASL listener, the SASL exchange decides the principal.
         let principal = match chain.first().filter(|_| !self.protocol.has_sasl()) {
             None => ANONYMOUS.to_owned(),
             Some(certificate) => {
                 let name = owner_of(certificate).and_then(|subject| self.names.name(&subject));
-                format!("User:{}", name.map_err(AdmissionError::Certificate)?)
+                let rejected =
+                    |why| AdmissionError::Certificate(why, CertificateName::of(certificate));
+                format!("User:{}", name.map_err(rejected)?)
             }
         };
         let identity = Identity { principal, host: host.unwrap_or_default() };
@@ -230,6 +199,15 @@ impl ListenerSecurity {
         login.certificate = certificate.transpose()?.flatten().map(Arc::new);
         login.is_by_certificate = !chain.is_empty() && !self.protocol.has_sasl();
         Ok((stream, login))
+    }
+}
+
+fn handshake_error(error: io::Error) -> AdmissionError {
+    let failed = AdmissionError::Handshake(error.to_string());
+    match (error.kind(), RejectedPeer::of(&error)) {
+        (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset, _) => AdmissionError::Closed,
+        (_, Some(peer)) => AdmissionError::Certificate(failed.to_string(), Some(peer.name.clone())),
+        (_, None) => failed,
     }
 }
 

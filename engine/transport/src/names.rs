@@ -2,7 +2,7 @@
 
 pub use crate::mapping_rules::NameRules;
 use crate::trust::certificate::Certificate;
-use crate::trust::distinguished_name::{Attribute, COMMON_NAME};
+use crate::trust::distinguished_name::{Attribute, COMMON_NAME, DistinguishedName};
 use rustls::pki_types::CertificateDer;
 
 /// The attributes that have a keyword in RFC 2253. Others appear with their object identifier.
@@ -23,12 +23,18 @@ const KEYWORDS: [(&[u8], &str); 9] = [
 /// # Errors
 /// The certificate is malformed.
 pub fn owner_of(certificate: &CertificateDer<'_>) -> Result<String, String> {
-    let part = |all: &Vec<Attribute>| {
-        Some(all.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"))
-    };
-    let parts = Certificate::parse(certificate)
-        .and_then(|parsed| parsed.subject.parts.iter().rev().map(part).collect::<Option<Vec<_>>>());
-    Ok(parts.ok_or("the peer's certificate is malformed")?.join(","))
+    let subject = Certificate::parse(certificate).and_then(|parsed| parsed.subject.formatted());
+    Ok(subject.ok_or("the peer's certificate is malformed")?)
+}
+
+impl DistinguishedName {
+    /// The name in the form of RFC 2253, or `None` if it is malformed.
+    pub(crate) fn formatted(&self) -> Option<String> {
+        let part = |all: &Vec<Attribute>| {
+            Some(all.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"))
+        };
+        Some(self.parts.iter().rev().map(part).collect::<Option<Vec<_>>>()?.join(","))
+    }
 }
 
 fn attribute(one: &Attribute) -> Option<String> {

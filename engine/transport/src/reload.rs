@@ -17,14 +17,29 @@ use std::time::Duration;
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 
 /// A function that builds a TLS configuration from the `ssl.*` settings and the files that they
-/// name.
-type Make<T> = fn(&BTreeMap<String, String>) -> Result<Arc<T>, String>;
+/// name. At a reload it also gets the previous value, to keep the content of unusable files.
+type Make<T> = fn(&BTreeMap<String, String>, Option<&T>, &mut Problems) -> Result<Arc<T>, String>;
 /// The inode, length and change time (ctime) of each watched TLS file, to detect changes. The
 /// modification time is not used, because copying a file can preserve it.
 type Stamp = Vec<Option<(u64, u64, i64, i64)>>;
 
+/// Why the previous content of some files stays in use.
+#[derive(Default)]
+pub(crate) struct Problems(Vec<String>);
+
+impl Problems {
+    /// Returns what was read from a file, or else its previous content if there is any.
+    pub(crate) fn or_previous<T>(
+        &mut self,
+        read: Result<T, String>,
+        previous: impl FnOnce() -> Option<T>,
+    ) -> Result<T, String> {
+        read.or_else(|why| previous().inspect(|_| self.0.push(why.clone())).ok_or(why))
+    }
+}
+
 /// A value that is built from files and rebuilt when they change.
-pub struct Reloadable<T> {
+pub(crate) struct Reloadable<T> {
     /// The static settings.
     properties: BTreeMap<String, String>,
     make: Make<T>,
@@ -65,14 +80,17 @@ impl<T> Reloadable<T> {
     ///
     /// # Errors
     /// The error of `make`.
-    pub fn new(properties: &BTreeMap<String, String>, make: Make<T>) -> Result<Self, String> {
+    pub(crate) fn new(
+        properties: &BTreeMap<String, String>,
+        make: Make<T>,
+    ) -> Result<Self, String> {
         // Record the files' metadata first, so that a change while they are read is noticed later.
         let stamp = stamp_of(properties);
         let state = State {
             settings: Arc::new(properties.clone()),
             is_reconfigured: false,
             is_outdated: false,
-            value: make(properties)?,
+            value: make(properties, None, &mut Problems::default())?,
             stamp,
             failure: None,
             looked_at: clock::now(),
@@ -97,10 +115,15 @@ impl<T> Reloadable<T> {
         &self,
         overrides: &BTreeMap<String, String>,
     ) -> Result<Arc<T>, String> {
-        self.build(&self.with_overrides(overrides))
+        self.build(&self.with_overrides(overrides), None, &mut Problems::default())
     }
 
-    fn build(&self, settings: &BTreeMap<String, String>) -> Result<Arc<T>, String> {
+    fn build(
+        &self,
+        settings: &BTreeMap<String, String>,
+        previous: Option<&T>,
+        problems: &mut Problems,
+    ) -> Result<Arc<T>, String> {
         // An unresolved placeholder in a JAAS entry would itself become the password.
         let is_unresolved = |(name, value): &(&String, &String)| {
             self.properties.get(*name) != Some(value)
@@ -113,7 +136,7 @@ impl<T> Reloadable<T> {
             Some((name, _)) => Err(format!(
                 "{name}: config providers do not apply to dynamic values; use the broker's file"
             )),
-            None => (self.make)(settings),
+            None => (self.make)(settings, previous, problems),
         }
     }
 
@@ -129,7 +152,7 @@ impl<T> Reloadable<T> {
     }
 
     /// Replaces the overrides of the static settings. The next use rebuilds the value.
-    pub fn set_overrides(&self, overrides: &BTreeMap<String, String>) {
+    pub(crate) fn set_overrides(&self, overrides: &BTreeMap<String, String>) {
         let (settings, mut state) = (self.with_overrides(overrides), self.state());
         if settings != *state.settings {
             state.settings = Arc::new(settings);
@@ -151,7 +174,7 @@ impl<T> Reloadable<T> {
     /// Returns the current TLS configuration, after reloading it if its files have changed. The
     /// files are checked at most every 30 s. If they are unusable, the previous configuration stays
     /// in use and `report` gets the cause.
-    pub fn now(&self, report: impl FnOnce(&str)) -> Arc<T> {
+    pub(crate) fn now(&self, report: impl FnOnce(&str)) -> Arc<T> {
         let (looked_at, is_reconfigured) = {
             let state = self.state();
             (state.looked_at, state.is_reconfigured)
@@ -164,8 +187,13 @@ impl<T> Reloadable<T> {
         self.current()
     }
 
+    /// Why the last reload could not use a file.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.state().failure.as_ref().map(|(why, _)| why.clone())
+    }
+
     /// Whether `reload` would read the files.
-    pub fn is_stale(&self) -> bool {
+    pub(crate) fn is_stale(&self) -> bool {
         let settings = self.settings();
         let (stamp, now) = (stamp_of(&settings), clock::now());
         let mut state = self.state();
@@ -178,26 +206,33 @@ impl<T> Reloadable<T> {
     /// Rebuilds the value if one of its files has changed, and returns whether it did.
     ///
     /// # Errors
-    /// The changed files are unusable. The previous value stays in use.
-    pub fn reload(&self) -> Result<bool, String> {
+    /// A file is unusable. Its previous content stays in use, and the other files are reloaded.
+    pub(crate) fn reload(&self) -> Result<bool, String> {
         if !self.is_stale() {
-            return self.state().failure.clone().map_or(Ok(false), |(why, _)| Err(why));
+            return self.failure().map_or(Ok(false), Err);
         }
         let settings = self.settings();
         let stamp = stamp_of(&settings);
-        let (created, mut state) = (self.build(&settings), self.state());
+        let (previous, mut problems) = (self.current(), Problems::default());
+        let created = self.build(&settings, Some(&previous), &mut problems);
+        let mut state = self.state();
         if !Arc::ptr_eq(&settings, &state.settings) {
             // The overrides changed during the read, so the next call builds the value.
             return Ok(false);
         }
-        state.is_reconfigured = false;
-        state.stamp = stamp;
-        state.failure = created.as_ref().err().map(|why| (why.clone(), clock::now() + LOOK_EVERY));
-        let previous = std::mem::replace(&mut state.value, created?);
-        state.is_outdated = false;
-        self.version.fetch_add(1, SeqCst);
-        drop((state, previous));
-        Ok(true)
+        problems.0.extend(created.as_ref().err().cloned());
+        let failure = (!problems.0.is_empty()).then(|| problems.0.join("; "));
+        let is_repetition = !state.is_reconfigured
+            && stamp == state.stamp
+            && failure.as_ref() == state.failure.as_ref().map(|(why, _)| why);
+        (state.is_reconfigured, state.stamp) = (false, stamp);
+        state.is_outdated &= failure.is_some();
+        state.failure = failure.clone().map(|why| (why, clock::now() + LOOK_EVERY));
+        if let (Ok(created), false) = (&created, is_repetition) {
+            state.value = Arc::clone(created);
+            self.version.fetch_add(1, SeqCst);
+        }
+        failure.map_or(Ok(true), Err)
     }
 }
 
@@ -221,7 +256,7 @@ mod tests {
         let done = simulation.block_on(async {
             std::fs::write(&file, "one").unwrap();
             let name = ("ssl.keystore.location".to_owned(), file.display().to_string());
-            let renewed = Reloadable::new(&BTreeMap::from([name]), read).unwrap();
+            let renewed = Reloadable::new(&BTreeMap::from([name]), |all, _, _| read(all)).unwrap();
             let mut reported = Vec::new();
             let mut now = |renewed: &Reloadable<String>| {
                 renewed.now(|why| reported.push(why.to_owned())).to_string()

@@ -1,21 +1,27 @@
 //! Describes the errors of a client's stream, with the setting that corrects them.
 
+use crate::trust::rejected_peer::RejectedPeer;
 use rustls::CertificateError;
 use std::io;
 
 /// The text of a stream's error, followed by its remedy if there is one.
 #[must_use]
 pub fn describe_error(error: &io::Error) -> String {
-    let is_tls = error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>());
-    format!("{}{error}{}", if is_tls { "TLS: " } else { "" }, advice(error))
+    let prefix = if tls_error_of(error).is_some() { "TLS: " } else { "" };
+    let name = RejectedPeer::of(error).map(|RejectedPeer { name, .. }| {
+        format!(" (subject {:?}, issuer {:?}, serial {})", name.subject, name.issuer, name.serial)
+    });
+    format!("{prefix}{error}{}{}", name.unwrap_or_default(), advice(error))
 }
 
 /// The advice that is appended to the error message about an untrusted certificate.
 pub const TRUSTSTORE_REMEDY: &str =
     "; set ssl.truststore.location to a truststore with the issuing CA";
 
-fn tls_error_of(error: &io::Error) -> Option<&rustls::Error> {
-    error.get_ref()?.downcast_ref()
+/// The TLS error that caused a stream's error, if there is one.
+#[must_use]
+pub fn tls_error_of(error: &io::Error) -> Option<&rustls::Error> {
+    RejectedPeer::of(error).map_or(error, |rejected| &rejected.cause).get_ref()?.downcast_ref()
 }
 
 /// Whether a handshake failed because the truststore lacks the peer's CA.

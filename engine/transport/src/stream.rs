@@ -1,10 +1,11 @@
 //! The byte stream of a connection, in plaintext or over TLS.
 
 use crate::AdmissionError;
-use crate::Reloadable;
-use crate::peer_certificate::{PeerCertificate, Verifier};
-use crate::tls::ClientTls;
+use crate::clients::BrokerTls;
+use crate::peer_certificate::PeerCertificate;
+use crate::trust::rejected_peer::named;
 use crate::trust::rejection::{Rejection, to_io_error};
+use crate::trust::usage::Role;
 use runtime::buffer::SharedBytes;
 use runtime::page_cache::FileRange;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
@@ -14,7 +15,6 @@ use rustls::pki_types::CertificateDer;
 use std::cell::RefCell;
 use std::io::{self, BufRead as _, Write as _};
 use std::rc::Rc;
-use std::sync::Arc;
 
 /// The number of bytes that are encrypted per send. Other tasks run between the sends, and a large
 /// response is never held twice in memory.
@@ -121,12 +121,8 @@ impl Stream {
     ///
     /// # Errors
     /// The current CRLs reject the server.
-    pub fn watch_revocation(
-        &mut self,
-        client: &Arc<Reloadable<ClientTls>>,
-    ) -> Result<(), AdmissionError> {
-        let verifier = Verifier::Client(Arc::clone(client));
-        let server = PeerCertificate::verify(verifier, &self.peer_chain())?;
+    pub fn watch_revocation(&mut self, client: &BrokerTls) -> Result<(), AdmissionError> {
+        let server = PeerCertificate::verify(client.files(), Role::Server, &self.peer_chain())?;
         if let Some(tls) = &mut self.tls {
             tls.server = server.map(Box::new);
         }
@@ -295,7 +291,10 @@ impl Drop for Received {
 
 impl Tls {
     fn check_server(&self) -> io::Result<()> {
-        match self.server.as_ref().is_some_and(|server| server.is_revoked()) {
+        let Some(server) = &self.server else { return Ok(()) };
+        // A command has no task that watches the files, as a node has.
+        server.files.0.reload_if_due();
+        match server.is_revoked() {
             true => Err(to_io_error(Rejection::Revoked.into())),
             false => Ok(()),
         }
@@ -316,7 +315,7 @@ impl Tls {
             // After the peer's close_notify the session accepts no bytes. Discard them, or this
             // loop would never end.
             buffer.take(if read == 0 { before } else { read });
-            let state = session.process_new_packets().map_err(to_io_error)?;
+            let state = session.process_new_packets().map_err(named)?;
             any = true;
             if state.plaintext_bytes_to_read() > 0 {
                 break;

@@ -3,10 +3,13 @@
 use crate::cipher_suites;
 use crate::identity::Identities;
 use crate::names::owner_of;
+use crate::reload::Problems;
 use crate::ssl_settings::{Properties, get};
 use crate::trust::truststore::Truststore;
+use crate::trust::usage::Role;
 use crate::trust::verifiers::{ClientVerifier, ServerVerifier};
 use crate::trust::warnings::problems;
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::{ClientConfig, ServerConfig, Side};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,22 +19,45 @@ use std::sync::Arc;
 /// # Errors
 /// The error is one line that names the setting and the remedy. It holds no key and no password.
 pub fn client_config(properties: &BTreeMap<String, String>) -> Result<Arc<ClientConfig>, String> {
-    client_tls(properties).map(|tls| Arc::clone(&tls.config))
+    client_tls(properties, None, &mut Problems::default()).map(|tls| Arc::clone(&tls.config))
 }
 
-/// The TLS configuration of a client, with the truststore that can revoke its open connections.
-pub struct ClientTls {
+/// A TLS configuration, with the content of the files from which it was built.
+pub(crate) struct Loaded<C> {
     /// The configuration for new connections.
-    pub config: Arc<ClientConfig>,
-    /// Present if the client verifies servers.
+    pub(crate) config: Arc<C>,
+    pub(crate) stores: Stores,
+}
+
+/// The content of the keystore, the truststore and the CRLs.
+pub(crate) struct Stores {
+    pub(crate) identities: Option<Arc<Identities>>,
+    /// Present if this side verifies the certificates of its peers.
     pub(crate) truststore: Option<Arc<Truststore>>,
 }
 
-/// Builds the TLS configuration of a client whose connections outlast a reload of its CRLs.
-///
-/// # Errors
-/// As [`client_config`].
-pub fn client_tls(properties: &BTreeMap<String, String>) -> Result<Arc<ClientTls>, String> {
+impl Stores {
+    /// Loads each file by itself, so that an unusable one does not hold back the others.
+    fn load(
+        properties: &Properties,
+        peer: Option<Role>,
+        algorithms: WebPkiSupportedAlgorithms,
+        (previous, problems): (Option<&Self>, &mut Problems),
+    ) -> Result<Self, String> {
+        let read = Identities::load(properties).map(|found| found.map(Arc::new));
+        let identities = problems.or_previous(read, || Some(previous?.identities.clone()))?;
+        let own = identities.as_ref().map_or(&[][..], |all| &all.entries);
+        let kept = (previous.and_then(|stores| stores.truststore.as_deref()), problems);
+        let truststore = peer.map(|role| Truststore::load(properties, role, own, algorithms, kept));
+        Ok(Self { identities, truststore: truststore.transpose()?.map(Arc::new) })
+    }
+}
+
+pub(crate) fn client_tls(
+    properties: &Properties,
+    previous: Option<&Loaded<ClientConfig>>,
+    problems: &mut Problems,
+) -> Result<Arc<Loaded<ClientConfig>>, String> {
     check_store_types(properties)?;
     let (provider, versions) = cipher_suites::enabled(properties, Side::Client)?;
     let verification =
@@ -39,20 +65,21 @@ pub fn client_tls(properties: &BTreeMap<String, String>) -> Result<Arc<ClientTls
     let verifies_chain = !matches!(verification, Some("false" | "0"));
     let algorithms = provider.signature_verification_algorithms;
     let verifies_host_name = verifies_host_name(properties)?;
-    let truststore = verifies_chain.then(|| Truststore::of_client(properties, algorithms));
-    let truststore = truststore.transpose()?.map(Arc::new);
+    let kept = (previous.map(|loaded| &loaded.stores), problems);
+    let stores =
+        Stores::load(properties, verifies_chain.then_some(Role::Server), algorithms, kept)?;
     let verifier =
-        ServerVerifier { verifies_host_name, truststore: truststore.clone(), algorithms };
+        ServerVerifier { verifies_host_name, truststore: stores.truststore.clone(), algorithms };
     let builder = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&versions)
         .map_err(|error| format!("ssl.enabled.protocols: {error}"))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
-    let config = Arc::new(match Identities::load(properties)? {
-        Some(identities) => builder.with_client_cert_resolver(Arc::new(identities)),
+    let config = Arc::new(match stores.identities.clone() {
+        Some(identities) => builder.with_client_cert_resolver(identities),
         None => builder.with_no_client_auth(),
     });
-    Ok(Arc::new(ClientTls { config, truststore }))
+    Ok(Arc::new(Loaded { config, stores }))
 }
 
 /// Builds the TLS configuration of a listener.
@@ -60,45 +87,38 @@ pub fn client_tls(properties: &BTreeMap<String, String>) -> Result<Arc<ClientTls
 /// # Errors
 /// The error is one line that names the setting and the remedy. It holds no key and no password.
 pub fn server_config(properties: &BTreeMap<String, String>) -> Result<Arc<ServerConfig>, String> {
-    listener_tls(properties).map(|tls| Arc::clone(&tls.config))
+    listener_tls(properties, None, &mut Problems::default()).map(|tls| Arc::clone(&tls.config))
 }
 
-/// The TLS configuration of a listener, with the expiry of the certificates that it presents.
-pub(crate) struct ListenerTls {
-    pub(crate) config: Arc<ServerConfig>,
-    pub(crate) expiry_unix_seconds: Option<i64>,
-    /// Present if the listener asks clients for a certificate.
-    pub(crate) truststore: Option<Arc<Truststore>>,
-}
-
-pub(crate) fn listener_tls(properties: &Properties) -> Result<Arc<ListenerTls>, String> {
+pub(crate) fn listener_tls(
+    properties: &Properties,
+    previous: Option<&Loaded<ServerConfig>>,
+    problems: &mut Problems,
+) -> Result<Arc<Loaded<ServerConfig>>, String> {
     check_store_types(properties)?;
     verifies_host_name(properties)?;
     let (provider, versions) = cipher_suites::enabled(properties, Side::Server)?;
-    let identities = Identities::load(properties)?.ok_or(
+    let mode = choice(properties, "ssl.client.auth", &["none", "requested", "required"])?;
+    let peer = mode.is_some_and(|mode| mode != "none").then_some(Role::Client);
+    let kept = (previous.map(|loaded| &loaded.stores), problems);
+    let stores = Stores::load(properties, peer, provider.signature_verification_algorithms, kept)?;
+    let identities = stores.identities.clone().ok_or(
         "a TLS listener needs a certificate and its private key; set ssl.keystore.location, or \
          ssl.keystore.key and ssl.keystore.certificate.chain",
     )?;
-    let algorithms = provider.signature_verification_algorithms;
     let builder = ServerConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&versions)
         .map_err(|error| format!("ssl.enabled.protocols: {error}"))?;
-    let mode = choice(properties, "ssl.client.auth", &["none", "requested", "required"])?;
-    let truststore = match mode {
-        None | Some("none") => None,
-        Some(_) => Some(Arc::new(Truststore::of_listener(properties, algorithms)?)),
-    };
-    let builder = match truststore.clone() {
+    let builder = match stores.truststore.clone() {
         None => builder.with_no_client_auth(),
         Some(truststore) => builder.with_client_cert_verifier(Arc::new(ClientVerifier {
             truststore,
             is_required: mode == Some("required"),
         })),
     };
-    let expiry_unix_seconds = identities.expiry_unix_seconds();
-    let mut config = builder.with_cert_resolver(Arc::new(identities));
+    let mut config = builder.with_cert_resolver(identities);
     config.ignore_client_order = get(properties, "ssl.cipher.suites").is_some();
-    Ok(Arc::new(ListenerTls { config: Arc::new(config), expiry_unix_seconds, truststore }))
+    Ok(Arc::new(Loaded { config: Arc::new(config), stores }))
 }
 
 /// Returns one line for each reason why peers will reject a listener's own certificates.

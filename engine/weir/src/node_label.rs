@@ -2,12 +2,11 @@
 //! from it, because the image has no other program that verifies the API server's certificate.
 
 use clap::{Arg, ArgMatches, Command};
-use client::Security;
 use http::{HttpRequest, percent_encoded};
 use runtime::{Io, Runtime};
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::process::ExitCode;
+use transport::ServiceTls;
 
 /// The directory in which a pod has the token and the CA of its service account.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -39,15 +38,12 @@ fn fetch(node: &str, label: &str) -> Result<String, String> {
     let host = if host.contains(':') { format!("[{host}]") } else { host };
     let token = std::fs::read_to_string(format!("{ACCOUNT}/token"))
         .map_err(|error| format!("{ACCOUNT}/token: {error}"))?;
-    let trust =
-        [("security.protocol", "SSL".to_owned()), ("ssl.ca.location", format!("{ACCOUNT}/ca.crt"))];
-    let security =
-        Security::of(&BTreeMap::from(trust.map(|(name, value)| (name.to_owned(), value))))?;
     let request = HttpRequest::get(&format!("https://{host}:{port}"))?
+        .with_tls(ServiceTls::trusting(Some(format!("{ACCOUNT}/ca.crt"))))?
         .path(&format!("/api/v1/nodes/{}", percent_encoded(node)))
         .authorization(format!("Bearer {}", token.trim()));
     let runtime = Runtime::new(Io::Epoll).map_err(|error| error.to_string())?;
-    let response = runtime.block_on(request.send(security.tls()));
+    let response = runtime.block_on(request.send());
     let body =
         response.expect("only the simulated runtime stops").map_err(|failure| {
             match failure.status {

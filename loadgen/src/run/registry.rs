@@ -13,20 +13,16 @@ pub(super) async fn register(args: &Args, topics: &[String]) -> Result<Option<u3
         return Ok(None);
     };
     let request = HttpRequest::post(url, "application/json", format.registration());
+    let request = request.and_then(|request| args.client().security.to_registry(request));
     let request = request.map_err(|why| Failure::usage(format!("--schema-registry: {why}")))?;
-    let settings = args.client();
     let mut id = None;
     for topic in topics {
         let path = format!("/subjects/{topic}-value/versions");
         let named = |why: String| {
             Failure::unreachable(format!("--schema-registry {}: {path}: {why}", redacted(url)))
         };
-        let request = request.clone().path(&path);
-        let result = match settings.security.tls() {
-            Some(tls) => request.send(Some(tls)).await.map_err(String::from),
-            None => request.send_with_system_trust().await,
-        };
-        let response = result.map_err(named)?;
+        let response =
+            request.clone().path(&path).send().await.map_err(|why| named(why.message))?;
         let read: Option<serde_json::Value> = serde_json::from_str(&response).ok();
         let found = read.and_then(|response| u32::try_from(response["id"].as_u64()?).ok());
         id = Some(found.ok_or_else(|| named("the response has no schema id".to_owned()))?);

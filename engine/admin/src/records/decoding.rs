@@ -19,9 +19,9 @@ impl RegistryFlag {
         self.schema_registry.as_deref().filter(|url| !url.is_empty())
     }
 
-    /// If the brokers are reached with TLS, the same stores apply to the registry.
     pub(crate) fn open(&self, settings: &Settings) -> Result<Option<Registry>, String> {
-        let open = |url| Registry::new(url, settings.security.tls());
+        let open =
+            |url| settings.security.to_registry(http::HttpRequest::get(url)?).map(Registry::new);
         self.url().map(open).transpose().map_err(|why| format!("--schema-registry: {why}"))
     }
 }

@@ -129,6 +129,11 @@ pub(crate) fn login_failed(
         put_field(&mut text, "listener", &listener);
         put_field(&mut text, "address", &address_of(peer));
         put_field(&mut text, "reason", &reason);
+        if let Some(certificate) = attempt.certificate {
+            put_field(&mut text, "subject", &certificate.subject);
+            put_field(&mut text, "issuer", &certificate.issuer);
+            put_field(&mut text, "serial", &certificate.serial);
+        }
         text
     };
     limited(Level::Warn, SECURITY, "login", peer, text);

@@ -187,7 +187,13 @@ pub const METRICS: &[Metric] = &[
     gauge(
         "weir_crl_expiry_seconds",
         "listener",
-        "Seconds until the first of the listener's CRLs expires; negative once it has.",
+        "Seconds until an expiring CRL rejects peers; negative once it does. Outgoing connections \
+         have names such as broker-to-broker.",
+    ),
+    gauge(
+        "weir_tls_file_unusable",
+        "listener",
+        "1 while a changed keystore, truststore or CRL is unusable, so that its previous content applies.",
     ),
     gauge(
         "weir_certificate_expiry_seconds",

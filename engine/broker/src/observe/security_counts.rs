@@ -5,10 +5,11 @@ use crate::observe::audit;
 use crate::observe::metrics::put_header;
 use quorum::Refusals;
 use runtime::clock;
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use transport::TlsFiles;
 use transport::authenticator::Attempt;
 use transport::listener_security::ListenerSecurity;
 use transport::token_validator::TokenValidator;
@@ -22,6 +23,7 @@ pub(crate) struct SecurityCounts {
     /// The broker's listeners in the order of `Node::listeners`, with their failed authentications.
     listeners: Vec<(NamedListener, AtomicU64)>,
     controller_listener: Option<NamedListener>,
+    tls_files: Vec<(String, TlsFiles)>,
     /// Shared with the controller, if the node has one.
     refusals: Arc<Refusals>,
 }
@@ -30,11 +32,13 @@ impl SecurityCounts {
     pub(crate) fn new(
         listeners: impl Iterator<Item = NamedListener>,
         controller: Option<(NamedListener, Arc<Refusals>)>,
+        tls_files: Vec<(String, TlsFiles)>,
     ) -> Self {
         let (controller_listener, refusals) = controller.unzip();
         Self {
             listeners: listeners.map(|listener| (listener, AtomicU64::new(0))).collect(),
             controller_listener,
+            tls_files,
             refusals: refusals.unwrap_or_default(),
         }
     }
@@ -63,11 +67,8 @@ impl SecurityCounts {
         let of_controller = of_controller.map(|listener| (listener, &self.refusals.failed_logins));
         let of_broker = self.listeners.iter().map(|(listener, failed)| (listener, failed));
         let all: Vec<_> = of_broker.chain(of_controller).collect();
-        put_header(out, "weir_logins_failed_total");
-        for ((name, _), failed) in &all {
-            let (name, failed) = (super::metrics::label(name), failed.load(Ordering::Relaxed));
-            let _ = writeln!(out, "weir_logins_failed_total{{listener=\"{name}\"}} {failed}");
-        }
+        let failed = all.iter().map(|((name, _), failed)| (name, failed.load(Ordering::Relaxed)));
+        put_by_listener(out, "weir_logins_failed_total", failed);
         put_header(out, "weir_requests_denied_total");
         for (key, count) in self.refusals.denied.all() {
             let api = key.api().name;
@@ -80,33 +81,39 @@ impl SecurityCounts {
             put_header(out, metric);
             let _ = writeln!(out, "{metric} {count}");
         }
-        let expiries: [(&str, fn(&ListenerSecurity) -> Option<i64>); 2] = [
-            ("weir_crl_expiry_seconds", |one| Some(one.crl_expiry_unix_seconds()? as i64)),
-            ("weir_certificate_expiry_seconds", ListenerSecurity::certificate_expiry_unix_seconds),
-        ];
-        for (metric, expiry_of) in expiries {
-            put_header(out, metric);
-            for ((name, security), _) in &all {
-                if let Some(expiry) = expiry_of(security) {
-                    let (name, left) =
-                        (super::metrics::label(name), expiry - clock::unix_ms() / 1000);
-                    let _ = writeln!(out, "{metric}{{listener=\"{name}\"}} {left}");
-                }
-            }
-        }
+        let left = |expiry: i64| expiry - clock::unix_ms() / 1000;
+        let of_crls = self.tls_files.iter().filter_map(|(name, files)| {
+            Some((name, left(files.crl_status()?.expiry_unix_seconds? as i64)))
+        });
+        put_by_listener(out, "weir_crl_expiry_seconds", of_crls);
+        let of_certificates = all.iter().filter_map(|((name, security), _)| {
+            Some((name, left(security.certificate_expiry_unix_seconds()?)))
+        });
+        put_by_listener(out, "weir_certificate_expiry_seconds", of_certificates);
+        let unusable =
+            self.tls_files.iter().map(|(name, files)| (name, u8::from(files.has_unusable_file())));
+        put_by_listener(out, "weir_tls_file_unusable", unusable);
         let of_oauth: [(&str, fn(&TokenValidator) -> u64); 3] = [
             ("weir_oauth_keys", |validator| validator.keys().ids().len() as u64),
             ("weir_oauth_key_fetches_total", TokenValidator::fetches),
             ("weir_oauth_key_fetch_failures_total", TokenValidator::failed_fetches),
         ];
         for (metric, value_of) in of_oauth {
-            put_header(out, metric);
-            for ((name, security), _) in &all {
-                if let Some(validator) = security.token_validator() {
-                    let (name, value) = (super::metrics::label(name), value_of(validator));
-                    let _ = writeln!(out, "{metric}{{listener=\"{name}\"}} {value}");
-                }
-            }
+            let values = all.iter().filter_map(|((name, security), _)| {
+                Some((name, value_of(security.token_validator()?)))
+            });
+            put_by_listener(out, metric, values);
         }
+    }
+}
+
+fn put_by_listener<'n>(
+    out: &mut String,
+    metric: &str,
+    values: impl Iterator<Item = (&'n String, impl Display)>,
+) {
+    put_header(out, metric);
+    for (name, value) in values {
+        let _ = writeln!(out, "{metric}{{listener=\"{}\"}} {value}", super::metrics::label(name));
     }
 }

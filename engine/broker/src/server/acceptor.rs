@@ -347,8 +347,11 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                         }
                         Err(why) => {
                             if why != AdmissionError::Closed {
-                                let (security, why) = (&shard.node.security, why.to_string());
-                                security.on_login_failed(listener, address, Attempt::TLS, &why);
+                                let (attempt, why) = (Attempt::of_handshake(&why), why.to_string());
+                                shard
+                                    .node
+                                    .security
+                                    .on_login_failed(listener, address, attempt, &why);
                             }
                             acceptor.peers.borrow_mut().remove(&number);
                         }

@@ -50,5 +50,5 @@ pub(super) fn security_counts(config: &Config, controller: Option<&Handle>) -> S
         let listener = (here.listener.name.clone(), here.listener_security.clone());
         (listener, Arc::clone(&handle.refusals))
     });
-    SecurityCounts::new(listeners, controller)
+    SecurityCounts::new(listeners, controller, config.tls_files())
 }

@@ -1,92 +1,90 @@
 //! Reloads keystores, truststores and CRLs when their files change, and at SIGHUP.
 
-use client::Security;
 use config::Config;
 use config::logging::{error, info, warning};
 use runtime::blocking::on_thread;
+use runtime::clock::{self, Nanos};
 use runtime::process::{Signal, StopSignals};
 use runtime::{race, timer};
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
-use transport::listener_security::ListenerSecurity;
+use transport::{CrlStatus, TlsFiles};
 
 /// The time within which a node notices a changed file or an expired CRL.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The warning about an unusable file is repeated at this interval until the file is corrected.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A part of the node that is built from TLS files.
-#[derive(Clone)]
-enum TlsUser {
-    Listener(Box<ListenerSecurity>),
-    Client(Arc<Security>),
+/// Parses changed files on another thread if there is one, because a CRL can be large.
+async fn reload_aside(files: &TlsFiles) -> Result<bool, String> {
+    if !files.is_stale() {
+        return files.reload();
+    }
+    let own = files.clone();
+    match on_thread("weir-reload", READ_TIMEOUT, move || own.reload()).await {
+        Ok(result) => result.unwrap_or(Err("reading the files timed out".to_owned())),
+        Err(_) => files.reload(),
+    }
 }
 
-impl TlsUser {
-    fn is_stale(&self) -> bool {
-        match self {
-            Self::Listener(one) => one.is_tls_stale(),
-            Self::Client(one) => one.is_tls_stale(),
-        }
-    }
+/// What the log already says about the files of one listener or client.
+#[derive(Clone, Default)]
+struct Logged {
+    /// The version of the files at the last warning, and the time of its repetition.
+    failure: Option<(u64, Nanos)>,
+    crls: CrlStatus,
+}
 
-    fn reload(&self) -> Option<Result<bool, String>> {
-        match self {
-            Self::Listener(one) => one.reload_tls(),
-            Self::Client(one) => one.reload_tls(),
+impl Logged {
+    async fn check(&mut self, name: &str, files: &TlsFiles) {
+        let (result, now) = (reload_aside(files).await, clock::now());
+        self.failure.take_if(|(version, due)| *version != files.version() || now >= *due);
+        match result {
+            Ok(true) => info!("Reloaded the changed TLS files.", used_by = name),
+            Err(why) if self.failure.is_none() => {
+                log_failure(name, &why);
+                self.failure = Some((files.version(), now + REMINDER_INTERVAL));
+            }
+            _ => {}
         }
-    }
-
-    /// Parses changed files on another thread if there is one, because a CRL can be large.
-    async fn reload_aside(&self) -> Option<Result<bool, String>> {
-        if !self.is_stale() {
-            return self.reload();
+        let crls = files.crl_status().unwrap_or_default();
+        match &crls {
+            _ if crls == self.crls => {}
+            CrlStatus { expired: Some(why), .. } => {
+                error!("A CRL has expired.", listener = name, error = why);
+            }
+            CrlStatus { failure: Some(why), .. } => {
+                error!("The CRLs reject every peer.", listener = name, error = why);
+            }
+            CrlStatus { doubt: Some(why), .. } => {
+                warning!("The CRLs may reject every peer.", listener = name, error = why);
+            }
+            _ => {}
         }
-        let own = self.clone();
-        match on_thread("weir-reload", READ_TIMEOUT, move || own.reload()).await {
-            Ok(result) => result.unwrap_or(Some(Err("reading the files timed out".to_owned()))),
-            Err(_) => self.reload(),
-        }
+        self.crls = crls;
     }
 }
 
 /// Everything of a node that is built from TLS files, each with its name in the log.
-pub(super) struct TlsUsers(Vec<(String, TlsUser)>);
+pub(super) struct TlsUsers(Vec<(String, TlsFiles)>);
 
 impl TlsUsers {
     pub(super) fn of(config: &Config) -> Self {
-        let listeners = config.served_listeners().filter(|(_, one)| one.protocol.has_tls());
-        let listeners =
-            listeners.map(|(at, one)| (at.name.clone(), TlsUser::Listener(Box::new(one.clone()))));
-        let clients = config.clients().into_iter().filter(|(_, one)| one.tls().is_some());
-        let clients = clients.map(|(name, one)| (name.to_owned(), TlsUser::Client(one)));
-        Self(listeners.chain(clients).collect())
+        transport::report_warnings_to(|why| {
+            warning!("A client cannot reload a file.", error = why)
+        });
+        Self(config.tls_files())
     }
 
-    /// Periodically reloads the TLS files that have changed, and checks for expired CRLs. Each
-    /// problem is logged once, for as long as it stays the same.
+    /// Periodically reloads the TLS files that have changed, and checks the CRLs.
     async fn watch(&self) {
-        let (mut failures, mut expiries) = (BTreeMap::new(), BTreeMap::new());
         if self.0.is_empty() {
             return std::future::pending().await;
         }
+        let mut logged = vec![Logged::default(); self.0.len()];
         loop {
-            for (name, user) in &self.0 {
-                let result = user.reload_aside().await;
-                if result == Some(Ok(true)) {
-                    info!("Reloaded the changed TLS files.", used_by = name);
-                }
-                let failure = result.and_then(Result::err);
-                if failures.insert(name, failure.clone()).flatten() != failure {
-                    failure.iter().for_each(|why| log_failure(name, why));
-                }
-                let TlsUser::Listener(listener) = user else { continue };
-                let expiry = listener.expired_crl();
-                if expiries.insert(name, expiry.clone()).flatten() != expiry
-                    && let Some(why) = expiry
-                {
-                    error!("A CRL has expired.", listener = name, error = why);
-                }
+            for ((name, files), logged) in self.0.iter().zip(&mut logged) {
+                logged.check(name, files).await;
             }
             timer::sleep(CHECK_INTERVAL).await;
         }
@@ -94,12 +92,11 @@ impl TlsUsers {
 
     async fn on_hang_up(&self) {
         let (mut reloaded, mut unchanged, mut failed) = (Vec::new(), Vec::new(), Vec::new());
-        for (name, user) in &self.0 {
-            match user.reload_aside().await {
-                None => {}
-                Some(Ok(true)) => reloaded.push(name.as_str()),
-                Some(Ok(false)) => unchanged.push(name.as_str()),
-                Some(Err(why)) => {
+        for (name, files) in &self.0 {
+            match reload_aside(files).await {
+                Ok(true) => reloaded.push(name.as_str()),
+                Ok(false) => unchanged.push(name.as_str()),
+                Err(why) => {
                     log_failure(name, &why);
                     failed.push(name.as_str());
                 }
@@ -119,7 +116,8 @@ impl TlsUsers {
 
 fn log_failure(used_by: &str, why: &str) {
     warning!(
-        "The changed keystore, truststore or CRL is unusable, so the previous one stays in use.",
+        "The changed keystore, truststore or CRL is unusable, so the previous one stays in use. \
+         The other files were reloaded.",
         used_by = used_by,
         error = why
     );

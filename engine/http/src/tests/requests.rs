@@ -4,13 +4,13 @@
 use crate::{HttpRequest, basic};
 use runtime::{Io, Runtime};
 use rustls::pki_types::PrivateKeyDer;
-use rustls::{ClientConfig, ServerConfig, ServerConnection, StreamOwned};
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
-use transport::tls::client_config;
+use transport::{Service, ServiceTls};
 
 fn response(status: &str, headers: &str, body: &str) -> String {
     format!("HTTP/1.1 {status}\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len())
@@ -46,8 +46,8 @@ fn serve(
     (address, runtime::thread::spawn("http-server", None, all).unwrap())
 }
 
-fn send(request: HttpRequest, tls: Option<Arc<ClientConfig>>) -> Result<String, String> {
-    Runtime::new(Io::Host).unwrap().block_on(request.send(tls)).unwrap().map_err(String::from)
+fn send(request: HttpRequest) -> Result<String, String> {
+    Runtime::new(Io::Host).unwrap().block_on(request.send()).unwrap().map_err(String::from)
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn a_post_survives_a_redirect_a_503_a_broken_connection_and_a_chunked_response()
     let (address, server) = serve(responses, None);
     let url = format!("http://key:a%2Fb@{address}/base/");
     let request = HttpRequest::post(&url, "application/json", "{}".into()).unwrap();
-    assert_eq!(send(request.path("/x").query("q", "a b"), None).unwrap(), "abc");
+    assert_eq!(send(request.path("/x").query("q", "a b")).unwrap(), "abc");
     let requests = server.join().unwrap();
     assert!(requests[0].starts_with("POST /base/x?q=a%20b HTTP/1.1\r\n"), "{requests:?}");
     let last = &requests[3];
@@ -77,7 +77,7 @@ fn credentials_do_not_follow_a_redirect_to_another_server() {
     let moved = response("302 Found", &format!("Location: http://{other}/\r\n"), "");
     let (address, _first) = serve(vec![moved], None);
     let request = HttpRequest::get(&format!("u:hunter2@{address}")).unwrap();
-    assert_eq!(send(request, None).unwrap(), "fine");
+    assert_eq!(send(request).unwrap(), "fine");
     assert!(!second.join().unwrap()[0].to_lowercase().contains("authorization"));
 }
 
@@ -85,9 +85,9 @@ fn credentials_do_not_follow_a_redirect_to_another_server() {
 fn an_error_response_to_a_request_with_a_secret_is_reduced_to_its_codes() {
     let body = r#"{"error": "invalid_client", "error_description": "hunter2 is wrong"}"#;
     let (address, _server) = serve(vec![response("401 Unauthorized", "", body); 2], None);
-    let why = send(HttpRequest::get(&format!("u:hunter2@{address}")).unwrap(), None).unwrap_err();
+    let why = send(HttpRequest::get(&format!("u:hunter2@{address}")).unwrap()).unwrap_err();
     assert!(why.ends_with("status 401 (invalid_client)"), "{why}");
-    let why = send(HttpRequest::get(&address).unwrap(), None).unwrap_err();
+    let why = send(HttpRequest::get(&address).unwrap()).unwrap_err();
     assert!(why.contains("is wrong"), "{why}");
 }
 
@@ -96,7 +96,7 @@ fn a_server_that_never_responds_times_out() {
     // The kernel accepts the connection, and nothing reads from it.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let request = HttpRequest::get(&listener.local_addr().unwrap().to_string()).unwrap();
-    let why = send(request.timeout(Duration::from_millis(200)), None).unwrap_err();
+    let why = send(request.timeout(Duration::from_millis(200))).unwrap_err();
     assert_eq!(why, "no response within 0.2 s");
 }
 
@@ -113,17 +113,18 @@ fn https_trusts_the_configured_certificates_and_no_others() {
         .with_single_cert(vec![trusted.cert.der().clone()], key)
         .unwrap();
     let (address, _server) = serve(vec![response("200 OK", "", "fine"); 3], Some(Arc::new(server)));
+    let redirect = response("302 Found", &format!("Location: https://{address}/\r\n"), "");
+    let (plain, _redirecting) = serve(vec![redirect; 2], None);
     let get = |pem: String| {
         let settings = [("ssl.truststore.certificates".to_owned(), pem)].into();
-        let request = HttpRequest::get(&format!("https://{address}")).unwrap();
-        send(request, Some(client_config(&settings).unwrap()))
+        let request = HttpRequest::get(&format!("http://{plain}")).unwrap();
+        send(request.with_tls(ServiceTls::new(Service::Other, &settings)).unwrap())
     };
     assert_eq!(get(trusted.cert.pem()).unwrap(), "fine");
     let why = get(other.cert.pem()).unwrap_err();
     assert!(why.contains("ssl.truststore.location"), "{why}");
     let request = HttpRequest::get(&format!("https://{address}")).unwrap();
-    let sent = Runtime::new(Io::Host).unwrap().block_on(request.send_with_system_trust());
-    let why = sent.unwrap().unwrap_err();
+    let why = send(request).unwrap_err();
     assert!(why.contains("SSL_CERT_FILE") || why.contains("no certificate"), "{why}");
 }
 
@@ -132,7 +133,7 @@ fn response_may_have_many_headers_and_a_byte_order_mark() {
     let headers = |count| "X-Tag: \u{e4}\r\n".repeat(count);
     let responses = [150, 300].map(|count| response("200 OK", &headers(count), "\u{feff}{}"));
     let (address, _server) = serve(responses.to_vec(), None);
-    let get = || send(HttpRequest::get(&address).unwrap(), None);
+    let get = || send(HttpRequest::get(&address).unwrap());
     assert_eq!(get().unwrap(), "{}");
     assert!(get().unwrap_err().contains("too many or too large headers"));
 }

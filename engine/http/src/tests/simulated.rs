@@ -69,7 +69,7 @@ fn request_waits_for_its_own_timeout_and_no_longer() {
     simulate(Options::METRICS, async {
         let get = |seconds| {
             let request = HttpRequest::get("service.test/slow?a=b").unwrap();
-            request.timeout(Duration::from_secs(seconds)).send(None)
+            request.timeout(Duration::from_secs(seconds)).send()
         };
         assert_eq!(get(60).await.unwrap(), "service.test /slow a=b");
         assert_eq!(get(30).await.unwrap_err().message, "no response within 30 s");
@@ -82,7 +82,8 @@ fn https_to_a_plaintext_port_names_the_scheme() {
         let request = HttpRequest::get("https://service.test:80").unwrap();
         let trusted = rcgen::generate_simple_self_signed(vec!["service.test".to_owned()]).unwrap();
         let settings = [("ssl.truststore.certificates".to_owned(), trusted.cert.pem())].into();
-        let why = request.send(Some(transport::tls::client_config(&settings).unwrap())).await;
+        let tls = transport::ServiceTls::new(transport::Service::Other, &settings);
+        let why = request.with_tls(tls).unwrap().send().await;
         assert!(why.unwrap_err().message.ends_with("needs http:// instead"));
     });
 }

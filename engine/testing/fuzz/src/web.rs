@@ -30,9 +30,8 @@ pub(crate) fn message(bytes: &[u8]) {
     world.start(machine, || async {
         let request = HttpRequest::get("http://192.0.2.1/a/b").expect("the URL is valid");
         // With a configuration of its own, a redirect to https does not load the system's CAs.
-        let settings = [("enable.ssl.certificate.verification".to_owned(), "false".to_owned())];
-        let tls = transport::tls::client_config(&settings.into()).ok();
-        let _ = request.without_retries().send(tls).await;
+        let request = request.with_tls(Err("no CA is trusted".to_owned())).expect("the URL is http");
+        let _ = request.without_retries().send().await;
         let socket = Socket::connect(SERVER).await.expect("the peer listens");
         Incoming::new(Rc::new(Stream::plain(Rc::new(socket))), receive_pool()).request().await;
     });

@@ -155,7 +155,7 @@ fn open_client_connection_fails_once_the_clients_crl_revokes_the_server_certific
         let mut connection = client::Connection::open(&broker.address, &settings).await.unwrap();
         for (serial, is_open) in [(99, true), (100, false)] {
             pki.publish(&[serial], 3000);
-            assert_eq!(settings.security.reload_tls(), Some(Ok(true)));
+            assert_eq!(settings.security.tls_files().unwrap().reload(), Ok(true));
             let response =
                 connection.request::<_, MetadataResponse>(&MetadataRequest::default()).await;
             assert_eq!(response.is_ok(), is_open, "{response:?}");

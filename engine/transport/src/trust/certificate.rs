@@ -11,7 +11,6 @@ pub(super) const SUBJECT_ALT_NAME: [u8; 3] = extension_id(17);
 pub(super) const BASIC_CONSTRAINTS: [u8; 3] = extension_id(19);
 pub(super) const DIGITAL_SIGNATURE: u8 = 0x80;
 const KEY_CERT_SIGN: u8 = 0x04;
-pub(super) const CRL_SIGN: u8 = 0x02;
 /// The DER tag of an email address in an X.509 GeneralName, as in subjectAltName. The next four
 /// constants are the tags of the other supported name forms.
 pub(super) const EMAIL: u8 = 0x81;
@@ -25,7 +24,7 @@ pub(super) const IP_ADDRESS: u8 = 0x87;
 pub(crate) struct Certificate {
     pub(super) signed: Signed,
     is_version_3: bool,
-    pub(super) serial: Vec<u8>,
+    pub(crate) serial: Vec<u8>,
     pub(crate) issuer: DistinguishedName,
     pub(crate) subject: DistinguishedName,
     not_before: u64,

@@ -4,12 +4,14 @@
 //! signature arithmetic, which belongs to aws-lc, or a network request.
 
 pub(crate) mod certificate;
+pub(crate) mod crl;
 pub(crate) mod der;
 pub(crate) mod distinguished_name;
 mod host_name;
 mod name_constraints;
 pub(crate) mod path;
 mod policies;
+pub(crate) mod rejected_peer;
 pub(crate) mod rejection;
 pub(crate) mod revocation;
 mod signature;

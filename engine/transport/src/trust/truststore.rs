@@ -2,18 +2,22 @@
 //! certificates that are trusted directly when a peer presents them.
 
 use super::certificate::Certificate;
+use super::crl::Crl;
 use super::name_constraints::NAME_CONSTRAINTS;
 use super::path::Search;
 use super::rejection::Rejection;
-use super::revocation::{Issued, RevocationLists};
+use super::revocation::{Authority, Issued, RevocationLists};
 use super::usage::Role;
 use crate::jvm_options;
+use crate::reload::Problems;
 use crate::ssl_settings::{Properties, Source, get};
 use crate::stores::{self, Purpose};
 use rustls::DistinguishedName;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::CertificateDer;
+use rustls::sign::CertifiedKey;
 use std::path::Path;
+use std::sync::Arc;
 
 const KAFKA_SETTINGS: [&str; 2] = ["ssl.truststore.certificates", "ssl.truststore.location"];
 const LIBRDKAFKA_SETTINGS: [&str; 2] = ["ssl.ca.pem", "ssl.ca.location"];
@@ -43,65 +47,77 @@ pub(crate) struct Verified {
     pub(crate) path: Vec<Issued>,
 }
 
-impl Truststore {
-    /// Loads a listener's truststore. A listener never falls back to the CAs of the system.
-    pub(crate) fn of_listener(
-        properties: &Properties,
-        algorithms: WebPkiSupportedAlgorithms,
-    ) -> Result<Self, String> {
-        let source = Source::first(properties, &KAFKA_SETTINGS).ok_or(
+/// Reads the certificates that verify peers of this role, and returns whether they are the CAs of
+/// the system. Only a client falls back to those.
+fn read_trusted(
+    properties: &Properties,
+    role: Role,
+) -> Result<(Vec<CertificateDer<'static>>, bool), String> {
+    let source = match role {
+        Role::Client => Some(Source::first(properties, &KAFKA_SETTINGS).ok_or(
             "ssl.client.auth needs a truststore; set ssl.truststore.location or ssl.truststore.certificates",
-        )?;
-        Self::new(&source.label(), read_certificates(source, properties)?, properties, algorithms)
+        )?),
+        Role::Server => Source::first(properties, &[KAFKA_SETTINGS, LIBRDKAFKA_SETTINGS].concat()),
+    };
+    let source = source.filter(|one| (one.name, one.value) != ("ssl.ca.location", "probe"));
+    let certificates = match source {
+        Some(source) => read_certificates(source, properties)?,
+        None => rustls_native_certs::load_native_certs().certs,
+    };
+    if certificates.iter().all(|der| Certificate::parse(der).is_none()) {
+        let system = "ssl.truststore.location is not set, so the truststore of the system applies";
+        let label = source.map_or_else(|| system.to_owned(), Source::label);
+        return Err(format!(
+            "{label}: the truststore has no certificate in it; add the certificate of the CA"
+        ));
     }
+    Ok((certificates, source.is_none()))
+}
 
-    /// Loads a client's truststore, which defaults to the CAs of the system.
-    pub(crate) fn of_client(
+impl Truststore {
+    /// Loads the truststore and the CRLs for peers of this role. Where a file is unusable, the
+    /// content of `previous` stays in use. `own` has the chains of the keystore.
+    pub(crate) fn load(
         properties: &Properties,
+        role: Role,
+        own: &[Arc<CertifiedKey>],
         algorithms: WebPkiSupportedAlgorithms,
+        (previous, problems): (Option<&Self>, &mut Problems),
     ) -> Result<Self, String> {
-        let source = Source::first(properties, &[KAFKA_SETTINGS, LIBRDKAFKA_SETTINGS].concat());
-        match source {
-            None | Some(Source { name: "ssl.ca.location", value: "probe" }) => {
-                let label =
-                    "ssl.truststore.location is not set, so the truststore of the system applies";
-                let certificates = rustls_native_certs::load_native_certs().certs;
-                Ok(Self {
-                    is_public: true,
-                    ..Self::new(label, certificates, properties, algorithms)?
-                })
-            }
-            Some(source) => {
-                let certificates = read_certificates(source, properties)?;
-                Self::new(&source.label(), certificates, properties, algorithms)
-            }
-        }
-    }
-
-    fn new(
-        label: &str,
-        pinned: Vec<CertificateDer<'static>>,
-        properties: &Properties,
-        algorithms: WebPkiSupportedAlgorithms,
-    ) -> Result<Self, String> {
-        let mut anchors: Vec<_> = pinned.iter().filter_map(|der| Certificate::parse(der)).collect();
+        let kept = || previous.map(|store| (store.pinned.clone(), store.is_public));
+        let (pinned, is_public) = problems.or_previous(read_trusted(properties, role), kept)?;
+        let parsed: Vec<_> = pinned.iter().filter_map(|der| Certificate::parse(der)).collect();
         let subject = |one: &Certificate| DistinguishedName::in_sequence(&one.subject.content);
-        let subjects: Vec<_> = anchors.iter().map(subject).collect();
-        if subjects.is_empty() {
-            return Err(format!(
-                "{label}: the truststore has no certificate in it; add the certificate of the CA"
-            ));
-        }
-        anchors.retain(Certificate::may_be_anchor);
+        let subjects = parsed.iter().map(subject).collect();
+        let (anchors, leaves): (_, Vec<_>) =
+            parsed.into_iter().partition(Certificate::may_be_anchor);
+        let store =
+            Self { pinned, anchors, revocation_lists: None, subjects, is_public, algorithms };
         let source = Source::first(properties, &["ssl.crl.location"]);
-        let parse = |bytes: &[u8]| {
-            let lists = RevocationLists::parse(bytes)?;
-            lists.check_usable(&anchors, &algorithms)?;
-            Ok(lists)
+        jvm_options::check_revocation(source.is_some())?;
+        let Some(source) = source else { return Ok(store) };
+        let applied = |lists| {
+            let leaves = leaves.iter().flat_map(|leaf| Issued::of_path(&[leaf])).collect();
+            RevocationLists::new(lists, store.authorities(own), leaves, algorithms)
         };
-        let revocation_lists = source.map(|one| one.parse(parse)).transpose()?;
-        jvm_options::check_revocation(revocation_lists.is_some())?;
-        Ok(Self { pinned, anchors, revocation_lists, subjects, is_public: false, algorithms })
+        let read = source.parse(|bytes| {
+            let lists = applied(Crl::parse_file(bytes)?);
+            lists.check_usable()?;
+            Ok(lists)
+        });
+        let kept = || Some(applied(Arc::clone(&previous?.revocation_lists.as_ref()?.lists)));
+        Ok(Self { revocation_lists: Some(problems.or_previous(read, kept)?), ..store })
+    }
+
+    /// The trust anchors, and the intermediates of the keystore that lead to one of them.
+    fn authorities(&self, own: &[Arc<CertifiedKey>]) -> Vec<Authority> {
+        let issuers = own.iter().flat_map(|entry| entry.cert.iter().skip(1));
+        let issuers: Vec<_> = issuers.filter_map(|der| Certificate::parse(der)).collect();
+        let verified = issuers.iter().filter(|ca| !ca.is_self_issued()).filter_map(|ca| {
+            let search = Search::new(&self.anchors, &issuers, &self.algorithms);
+            search.run(ca, &|path| Ok(Authority::at_end_of(path))).ok()
+        });
+        self.anchors.iter().map(|ca| Authority::at_end_of(&[ca])).chain(verified).collect()
     }
 
     /// Verifies a peer's chain. As in Java, a pinned certificate is trusted even after it expires.
@@ -118,12 +134,11 @@ impl Truststore {
             if self.is_public && !below_anchor.all(|one| role.is_purpose_of(one)) {
                 return Err(Rejection::KeyUsage);
             }
-            self.revocation_lists
-                .iter()
-                .try_for_each(|lists| lists.check(path, &self.algorithms))?;
+            let issued = Issued::of_path(path);
+            self.revocation_lists.as_ref().map(|lists| lists.evaluate(&issued)).transpose()?;
             let mut issuers = path[..path.len() - 1].iter();
             let is_constrained = issuers.any(|ca| ca.extensions.get(&NAME_CONSTRAINTS).is_some());
-            Ok((is_constrained, Issued::of_path(path)))
+            Ok((is_constrained, issued))
         };
         let (has_name_constraints, path) = if is_pinned {
             accept(&[&leaf])?

@@ -2,6 +2,7 @@
 
 use super::certificate::Certificate;
 use super::host_name;
+use super::rejected_peer::remember;
 use super::rejection::{Rejection, WRONG_KEY, rejected};
 use super::signature::PSS_KEY_SCHEMES;
 use super::truststore::Truststore;
@@ -20,7 +21,8 @@ fn verify_handshake(
 ) -> Result<HandshakeSignatureValid, Error> {
     let key = Certificate::parse(certificate).ok_or(Rejection::Malformed)?.key;
     let signature = (signature.scheme, signature.signature());
-    match key.verify_handshake(signature, message, is_tls_13, algorithms) {
+    let proof = key.verify_handshake(signature, message, is_tls_13, algorithms);
+    match proof.inspect_err(|_| remember(certificate)) {
         Ok(()) => Ok(HandshakeSignatureValid::assertion()),
         Err(_) => Err(rejected(WRONG_KEY.to_owned())),
     }
@@ -45,7 +47,8 @@ impl ServerCertVerifier for ServerVerifier {
         _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if let Some(truststore) = &self.truststore {
-            let verified = truststore.verify(end_entity, intermediates, Role::Server)?;
+            let verified = truststore.verify(end_entity, intermediates, Role::Server);
+            let verified = verified.inspect_err(|_| remember(end_entity))?;
             if self.verifies_host_name {
                 host_name::verify(&verified, host)?;
             }
@@ -98,7 +101,9 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.truststore.verify(end_entity, intermediates, Role::Client)?;
+        self.truststore
+            .verify(end_entity, intermediates, Role::Client)
+            .inspect_err(|_| remember(end_entity))?;
         Ok(ClientCertVerified::assertion())
     }
 

@@ -51,7 +51,7 @@ pub(super) async fn metrics(
     for (path, file) in &pages[..if is_broker { 2 } else { 1 }] {
         let fetched = async {
             let request = HttpRequest::get(address)?.path(path).timeout(time_until(deadline));
-            request.send_with_system_trust().await
+            request.send().await.map_err(String::from)
         };
         match fetched.await {
             Ok(page) => findings.attach(format!("{folder}/{file}"), page),

@@ -78,7 +78,7 @@ pub(super) async fn query(args: &PlanArgs, now_s: i64) -> Result<Option<Producti
             .query("end", &now_s.to_string())
             .query("step", &step_s.to_string())
             .timeout(Duration::from_secs_f64(args.prometheus_timeout));
-        let response = request.send_with_system_trust().await;
+        let response = request.send().await.map_err(String::from);
         let values = response.and_then(|response| parse(&response, &mut warnings));
         let values = values.map_err(|why| named(format!("{metric}: {why}")))?;
         if values.is_empty() && (name != CPU || args.calibrate) {

@@ -48,7 +48,7 @@ pub(super) async fn scrape_forever(console: Rc<Console>, address: String) {
 
 async fn scrape(console: &Console, address: &str) -> Result<Throttling, String> {
     let request = HttpRequest::get(address)?.path("/metrics").timeout(console.settings.timeout());
-    let page = request.send_with_system_trust().await?;
+    let page = request.send().await?;
     Throttling::parse(&page).ok_or_else(|| {
         "the page has no quota metrics; use the weir.metrics.listen address of a broker".to_owned()
     })

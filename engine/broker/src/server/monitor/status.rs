@@ -5,7 +5,7 @@ use crate::shard::node::Node;
 use config::Config;
 use runtime::busy_time::BusyTime;
 use runtime::clock::{self, Nanos};
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -33,6 +33,8 @@ pub(super) struct Pulse {
 pub(super) struct Status {
     phase: AtomicU8,
     started_at: Nanos,
+    /// Set once the serving node has passed `check_security`.
+    has_been_secure: AtomicBool,
     pub(super) started_unix_ms: i64,
     /// Set once a broker has opened its log directories.
     pub(super) broker: OnceLock<Arc<Node>>,
@@ -46,6 +48,7 @@ impl Status {
         Self {
             phase: AtomicU8::new(Phase::Recovering as u8),
             started_at: clock::now(),
+            has_been_secure: AtomicBool::new(false),
             started_unix_ms: clock::unix_ms(),
             broker: OnceLock::new(),
             controller_only: OnceLock::new(),
@@ -103,6 +106,7 @@ impl Status {
         match self.phase() {
             Phase::Recovering => return Err("The node is recovering its logs.".to_owned()),
             Phase::Joining => {
+                self.check_crls()?;
                 return Err("The broker is waiting for the active controller to register and \
                             unfence it."
                     .to_owned());
@@ -110,7 +114,7 @@ impl Status {
             Phase::Stopping => return Err("The node is stopping.".to_owned()),
             Phase::Serving => self.check_live()?,
         }
-        self.check_listeners()?;
+        self.check_security()?;
         let Some(node) = self.broker.get() else {
             let leader = self.controller().and_then(quorum::Handle::leader_id);
             return leader.map(drop).ok_or_else(|| "The quorum has no leader.".to_owned());
@@ -125,17 +129,33 @@ impl Status {
         }
     }
 
-    fn check_listeners(&self) -> Result<(), String> {
+    fn config(&self) -> Option<&Config> {
         let of_controller = self.controller_only.get().map(|(config, _)| &**config);
-        let config = self.broker.get().map(|node| &node.config).or(of_controller);
-        config.into_iter().flat_map(Config::served_listeners).try_for_each(
-            |(listener, security)| {
-                let name = &listener.name;
-                let failed =
-                    |why| format!("The listener {name} cannot authenticate clients: {why}.");
-                security.check_ready().map_err(failed)
-            },
-        )
+        self.broker.get().map(|node| &node.config).or(of_controller)
+    }
+
+    fn check_crls(&self) -> Result<(), String> {
+        for (name, files) in self.config().into_iter().flat_map(Config::tls_files) {
+            if let Some(why) = files.crl_status().and_then(|status| status.failure) {
+                return Err(format!("The {name} connections cannot be authenticated: {why}."));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails until the node has once been able to authenticate its peers. A later loss of OAuth
+    /// keys or of current CRLs does not count, because that would take every node out of service at
+    /// once, with all its listeners.
+    fn check_security(&self) -> Result<(), String> {
+        let Some(config) = self.config().filter(|_| !self.has_been_secure.load(Relaxed)) else {
+            return Ok(());
+        };
+        for (listener, security) in config.served_listeners() {
+            security.check_ready().map_err(|why| {
+                format!("The listener {} cannot authenticate clients: {why}.", listener.name)
+            })?;
+        }
+        self.check_crls().inspect(|()| self.has_been_secure.store(true, Relaxed))
     }
 
     /// Fails with the reason why a rolling restart must not stop the next node yet.
