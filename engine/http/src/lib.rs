@@ -19,4 +19,5 @@ mod url;
 
 pub use error::{ConnectError, Error, RequestFailure};
 pub use request::{HttpRequest, http_get};
+pub use transport::ServiceTls;
 pub use url::{Url, basic, percent_encoded};

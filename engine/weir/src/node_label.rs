@@ -2,11 +2,10 @@
 //! from it, because the image has no other program that verifies the API server's certificate.
 
 use clap::{Arg, ArgMatches, Command};
-use http::{HttpRequest, percent_encoded};
+use http::{HttpRequest, ServiceTls, percent_encoded};
 use runtime::{Io, Runtime};
 use serde_json::Value;
 use std::process::ExitCode;
-use transport::ServiceTls;
 
 /// The directory in which a pod has the token and the CA of its service account.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";

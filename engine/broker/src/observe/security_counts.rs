@@ -9,10 +9,10 @@ use std::fmt::{Display, Write as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use transport::TlsFiles;
 use transport::authenticator::Attempt;
 use transport::listener_security::ListenerSecurity;
 use transport::token_validator::TokenValidator;
+use transport::{AdmissionError, TlsFiles};
 use wire::ApiKey;
 
 /// The name and security of a listener.
@@ -54,6 +54,15 @@ impl SecurityCounts {
         let ((name, _), failed) = &self.listeners[listener];
         failed.fetch_add(1, Ordering::Relaxed);
         audit::login_failed(name, peer, attempt, reason);
+    }
+
+    pub(crate) fn on_handshake_failed(
+        &self,
+        listener: usize,
+        peer: Option<SocketAddr>,
+        error: &AdmissionError,
+    ) {
+        self.on_login_failed(listener, peer, Attempt::of_handshake(error), &error.to_string());
     }
 
     /// Counts a request in which at least one operation was denied.

@@ -19,7 +19,6 @@ use std::rc::Rc;
 use std::time::Duration;
 use transport::AdmissionError;
 use transport::Stream;
-use transport::authenticator::Attempt;
 
 /// The owner of a shard's listeners and connections. It tracks them so that it can close them.
 pub(crate) struct Acceptor {
@@ -347,11 +346,7 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                         }
                         Err(why) => {
                             if why != AdmissionError::Closed {
-                                let (attempt, why) = (Attempt::of_handshake(&why), why.to_string());
-                                shard
-                                    .node
-                                    .security
-                                    .on_login_failed(listener, address, attempt, &why);
+                                shard.node.security.on_handshake_failed(listener, address, &why);
                             }
                             acceptor.peers.borrow_mut().remove(&number);
                         }

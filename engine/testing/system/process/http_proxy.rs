@@ -105,3 +105,20 @@ fn object_store_uses_the_http_proxy_and_an_oauth_provider_in_no_proxy_bypasses_i
     assert!(next(&lines).contains(" http://store.test:9000/bucket"));
     assert!(lines.try_iter().all(|line| line.contains("store.test")));
 }
+
+#[test]
+fn schema_registry_is_reached_through_the_proxy_of_the_client_file() {
+    use crate::produce_consume::text;
+    let schema = response(r#"{"schema": "\"string\""}"#);
+    let (url, lines) = proxy(move |mut stream| drop(stream.write_all(schema.as_bytes())));
+    let broker = crate::common::start_broker(&[]);
+    let (at, file) = (&broker.address, broker.home().join("client.properties"));
+    std::fs::write(&file, format!("weir.http.proxy={url}")).unwrap();
+    text(at, "topic create t -p 1", "");
+    text(at, "produce t --whole", "\0\0\0\0\x01\x02a");
+    let registry = format!("http://{}", testkit::free_address());
+    let consume =
+        format!("consume t --schema-registry {registry} --command-config {}", file.display());
+    assert_eq!(text(at, &consume, ""), "\"a\"\n");
+    assert!(next(&lines).starts_with(&format!("GET {registry}/schemas/ids/1")));
+}

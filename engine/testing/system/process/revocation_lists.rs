@@ -134,6 +134,15 @@ fn a_reloaded_crl_closes_exactly_the_revoked_connections_of_brokers_and_controll
     eventually("the failure is logged", || broker.log().contains("the file is not a CRL"));
     assert!(!connections(&doomed).iter_mut().any(is_served));
     assert!(connections(&kept).iter_mut().all(is_served));
+    for sample in [
+        "weir_tls_file_unusable{listener=\"PLAINTEXT\"} 1",
+        "weir_crl_expiry_seconds{listener=\"broker-to-broker\"}",
+    ] {
+        eventually(sample, || broker.metrics().contains(sample));
+    }
+    let rejected =
+        events(pki.path("audit.log").as_ref(), "failed_authentication", &["subject", "serial"]);
+    assert_eq!(rejected[..4], ["CN=1 01", "CN=1 01", "CN=2 02", "CN=2 02"]);
 }
 
 #[test]

@@ -34,7 +34,7 @@ pub(super) fn as_ca(params: &mut CertificateParams) {
 
 /// A key with its certificate. The default certificate has `localhost` in subjectAltName.
 pub(super) struct Party {
-    params: CertificateParams,
+    pub(super) params: CertificateParams,
     pub(super) key: KeyPair,
     pub(super) der: Vec<u8>,
     issuers_pem: String,

@@ -4,5 +4,7 @@ mod fixtures;
 mod formats;
 mod parsers;
 mod paths;
+mod revocation;
+mod services;
 mod settings;
 mod verification;

@@ -9,7 +9,7 @@ use rcgen::{
 };
 
 /// The result of the handshake of `client` with a listener that trusts `ca`.
-fn admit(client: &Party, ca: &Party, more: &[(&str, &str)]) -> Result<Session, String> {
+pub(super) fn admit(client: &Party, ca: &Party, more: &[(&str, &str)]) -> Result<Session, String> {
     let broker = Party::new("broker", None, |_| ());
     handshake(&with(&broker.trusting(ca), more), &client.trusting(&broker))
 }
@@ -95,7 +95,7 @@ fn chain_of_many_certificates_with_the_same_subject_is_rejected_as_too_complex()
     assert_fails(admit(&issuer.issue("a"), &Party::ca("ca"), &[]), "too many");
 }
 
-fn crl(ca: &Party, serials: &[u64], until_year: i32) -> String {
+pub(super) fn crl(ca: &Party, serials: &[u64], until_year: i32) -> String {
     let revocation_time = date_time_ymd(2020, 1, 1);
     let entry = |serial: &u64| RevokedCertParams {
         serial_number: (*serial).into(),

@@ -194,3 +194,39 @@ fn a_certificate_outside_its_validity_period_causes_a_warning() {
         Party::new("broker", Some(&ca), |params| params.not_before = date_time_ymd(3000, 1, 1));
     assert!(warnings(early).contains("not valid before 3000-01-01"));
 }
+
+#[test]
+fn wildcards_match_within_any_label_but_the_last_and_evade_no_excluded_name() {
+    let ca = Party::new("ca", None, |params| {
+        as_ca(params);
+        let excluded_subtrees = vec![GeneralSubtree::DnsName("secret.corp.test".to_owned())];
+        params.name_constraints =
+            Some(NameConstraints { permitted_subtrees: Vec::new(), excluded_subtrees });
+    });
+    for (name, host, is_accepted) in [
+        ("*.kafka-headless", "kafka-0.kafka-headless", true),
+        ("Kafka-*.corp.test", "kafka-0.corp.test", true),
+        ("*.*.ns.svc", "a.b.ns.svc", true),
+        ("*.ns.svc", "a.b.ns.svc", false),
+        ("ab*ba.svc", "aba.svc", false),
+        ("kafka.*", "kafka.svc", false),
+        ("*.*.corp.test", "a.secret.corp.test", false),
+        ("s*.corp.test", "secret.corp.test", false),
+    ] {
+        let broker = Party::new("broker", Some(&ca), |params| {
+            params.subject_alt_names = vec![rcgen::SanType::DnsName(name.try_into().unwrap())];
+        });
+        let result = handshake_with_host(&broker.keystore(), &ca.truststore(), host);
+        assert_eq!(result.is_ok(), is_accepted, "{name}: {result:?}");
+    }
+}
+
+#[test]
+fn validity_may_start_before_1970() {
+    let ca = Party::ca("ca");
+    for year in [1900, 1969] {
+        let start = date_time_ymd(year, 1, 1);
+        let broker = Party::new("broker", Some(&ca), |params| params.not_before = start);
+        handshake(&broker.keystore(), &ca.truststore()).unwrap();
+    }
+}

@@ -53,13 +53,21 @@ impl<'d> Values<'d> {
         Some(self.any()?.content)
     }
 
-    /// Reads a time as seconds since the Unix epoch. If no time is next, it reads nothing.
+    /// Reads a time as seconds since the Unix epoch, or 0 for an earlier one. If no time is next,
+    /// it reads nothing.
     pub(crate) fn time(&mut self) -> Option<u64> {
         self.0.first().filter(|first| [UTC_TIME, GENERALIZED_TIME].contains(first))?;
         let mut rest = *self;
-        let time = Time::from_der(rest.any()?.encoded).ok()?;
+        let Value { tag, content, encoded } = rest.any()?;
+        let digits =
+            content.strip_suffix(b"Z").filter(|text| text.iter().all(u8::is_ascii_digit))?;
+        let seconds = match (tag, digits.len()) {
+            (UTC_TIME, 12) if matches!(digits[0], b'5' | b'6') => 0,
+            (GENERALIZED_TIME, 14) if digits < &b"1970"[..] => 0,
+            _ => Time::from_der(encoded).ok()?.to_unix_duration().as_secs(),
+        };
         *self = rest;
-        Some(time.to_unix_duration().as_secs())
+        Some(seconds)
     }
 
     /// Applies `read` until nothing remains. Each successful call must consume a value.

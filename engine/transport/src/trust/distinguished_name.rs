@@ -41,6 +41,7 @@ impl Attribute {
     /// principal.
     fn comparable(&self) -> (Vec<u8>, Vec<u8>) {
         let folded = self.text().map(|text| {
+            let text = text.trim_matches(|letter| letter <= ' ');
             let words: Vec<_> = text.split(' ').filter(|word| !word.is_empty()).collect();
             [&[UTF8_STRING], words.join(" ").to_lowercase().as_bytes()].concat()
         });

@@ -5,11 +5,17 @@ use super::distinguished_name::COMMON_NAME;
 use super::name_constraints::is_dns_name;
 use super::rejection::{REISSUE, rejected};
 use super::truststore::Verified;
+use super::wildcard::matches_host;
 use rustls::pki_types::ServerName;
 use std::net::IpAddr;
 
-/// Checks that a verified certificate names the host.
-pub(super) fn verify(verified: &Verified, host: &ServerName<'_>) -> Result<(), rustls::Error> {
+/// Checks that a verified certificate names the host. `is_public` means that a CA of the system has
+/// issued it.
+pub(super) fn verify(
+    verified: &Verified,
+    host: &ServerName<'_>,
+    is_public: bool,
+) -> Result<(), rustls::Error> {
     let alt_names = verified.leaf.alt_names()?;
     let of_form = |tag| alt_names.iter().filter(move |one| one.0 == tag).map(|one| one.1);
     let dns_names: Vec<_> = of_form(DNS).map(String::from_utf8_lossy).collect();
@@ -23,9 +29,9 @@ pub(super) fn verify(verified: &Verified, host: &ServerName<'_>) -> Result<(), r
         ServerName::IpAddress(address) => ("IP", addresses.contains(&(*address).into())),
         _ => {
             let spans_a_top_level_domain =
-                |name: &str| name.strip_prefix("*.").is_some_and(|rest| !rest.contains('.'));
+                |name: &str| name.rsplit('.').nth(1).is_some_and(|label| label.contains('*'));
             let names = dns_names.iter().map(|name| &**name);
-            let names = names.filter(|name| !spans_a_top_level_domain(name));
+            let names = names.filter(|name| !(is_public && spans_a_top_level_domain(name)));
             ("DNS", names.chain(common_name.as_deref()).any(|name| matches_host(name, &text)))
         }
     };
@@ -45,14 +51,4 @@ pub(super) fn verify(verified: &Verified, host: &ServerName<'_>) -> Result<(), r
 fn address_of(bytes: &[u8]) -> Option<IpAddr> {
     let version_4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     version_4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
-}
-
-/// Whether a DNS name from a certificate matches `host`, ignoring case. A wildcard stands for
-/// exactly one label, the first.
-fn matches_host(name: &str, host: &str) -> bool {
-    let host = host.strip_suffix('.').unwrap_or(host);
-    match (name.strip_prefix("*."), host.split_once('.')) {
-        (Some(domain), Some((_, host_domain))) => domain.eq_ignore_ascii_case(host_domain),
-        _ => name.eq_ignore_ascii_case(host),
-    }
 }

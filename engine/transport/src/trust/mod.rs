@@ -20,3 +20,4 @@ pub(crate) mod truststore;
 pub(crate) mod usage;
 pub(crate) mod verifiers;
 pub(crate) mod warnings;
+mod wildcard;

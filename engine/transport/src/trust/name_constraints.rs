@@ -1,15 +1,27 @@
 //! Applies a CA's name constraints (RFC 5280, section 4.2.1.10) to a certificate below it.
 
 use super::certificate::{Certificate, DIRECTORY, DNS, EMAIL, IP_ADDRESS, URI};
-use super::der::{self, SEQUENCE, Values, extension_id};
+use super::der::{self, OID, SEQUENCE, Values, extension_id};
 use super::distinguished_name::{COMMON_NAME, DistinguishedName, EMAIL_ADDRESS};
 use super::rejection::Rejection;
+use super::wildcard::labels_below;
 use std::net::IpAddr;
 
 pub(super) const NAME_CONSTRAINTS: [u8; 3] = extension_id(30);
 /// The maximum number of comparisons between a certificate's names and a CA's name constraints. It
 /// bounds the work that the holder of a constrained CA's key can cause with one handshake.
 const COMPARISONS_MAX: usize = 100_000;
+const OTHER_NAME: u8 = 0xa0;
+/// The type of the `otherName` that holds a user principal name (UPN) of Active Directory.
+const UPN_ID: &[u8] = b"\x2b\x06\x01\x04\x01\x82\x37\x14\x02\x03";
+/// Stands in for the tag of a UPN, which is a name form of its own.
+const UPN: u8 = 0;
+
+fn upn_of(other_name: &[u8]) -> Option<&str> {
+    let mut fields = Values(other_name);
+    fields.take(OID).filter(|id| *id == UPN_ID)?;
+    str::from_utf8(Values(fields.take(0xa0)?).any()?.content).ok()
+}
 
 /// An X.509 GeneralName: a name that a certificate claims, or the base name of a subtree that a
 /// CA's name constraints permit or exclude. Texts are in lower case.
@@ -21,6 +33,9 @@ enum Name {
 
 impl Name {
     fn parse((tag, content): (u8, &[u8])) -> Option<Self> {
+        if let Some(name) = upn_of(content).filter(|_| tag == OTHER_NAME) {
+            return Some(Self::Text(UPN, name.to_ascii_lowercase()));
+        }
         Some(match tag {
             DNS | EMAIL | URI => {
                 Self::Text(tag, str::from_utf8(content).ok()?.to_ascii_lowercase())
@@ -51,6 +66,10 @@ impl Name {
             (Self::Text(EMAIL, name), Self::Text(_, base)) => {
                 name == base || is_host_within(name.rsplit('@').next()?, base)
             }
+            (Self::Text(UPN, name), Self::Text(_, base)) => {
+                let domain = base.trim_start_matches('@');
+                base.is_empty() || name == base || is_host_within(name.rsplit('@').next()?, domain)
+            }
             (Self::Text(URI, name), Self::Text(_, base)) => is_host_within(host_of(name)?, base),
             (Self::Bytes(IP_ADDRESS, address), Self::Bytes(_, range)) => {
                 let (network, mask) = range.split_at(range.len() / 2);
@@ -61,12 +80,13 @@ impl Name {
         })
     }
 
-    /// Whether this is a wildcard DNS name that matches the base name of the name constraint
-    /// `subtree`, as `*.example.com` matches `a.example.com`.
+    /// Whether this is a wildcard DNS name that matches some host within the name constraint
+    /// `subtree`, as `*.example.com` does for `a.example.com`.
     fn covers(&self, subtree: &Self) -> bool {
         let (Self::Text(DNS, name), Self::Text(DNS, base)) = (self, subtree) else { return false };
-        let parent = base.split_once('.').filter(|(label, _)| !label.is_empty());
-        parent.is_some_and(|(_, parent)| name.strip_prefix("*.") == Some(parent))
+        let domain = base.trim_start_matches('.');
+        name.contains('*')
+            && labels_below(name, domain).is_some_and(|count| count > 0 || domain == base)
     }
 }
 

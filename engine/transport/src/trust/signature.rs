@@ -22,6 +22,26 @@ const PKCS1_SCHEMES: [SignatureScheme; 3] = [
     SignatureScheme::RSA_PKCS1_SHA512,
 ];
 
+/// Compares algorithm identifiers without their NULL parameters, which encoders add or omit. The
+/// depth of `known` bounds the recursion.
+fn is_same_algorithm(mut known: Values<'_>, mut other: Values<'_>) -> bool {
+    const NULL: u8 = 0x05;
+    const CONSTRUCTED: u8 = 0x20;
+    loop {
+        let _nulls = (known.take(NULL), other.take(NULL));
+        if known.is_empty() {
+            return other.is_empty();
+        }
+        let (Some(a), Some(b)) = (known.any(), other.any()) else { return false };
+        let is_nested = a.tag == b.tag && a.tag & CONSTRUCTED != 0;
+        if a.encoded != b.encoded
+            && !(is_nested && is_same_algorithm(Values(a.content), Values(b.content)))
+        {
+            return false;
+        }
+    }
+}
+
 /// The outer structure of a certificate or a CRL: the signed body, the signature algorithm and the
 /// signature.
 #[derive(Debug)]
@@ -45,7 +65,9 @@ impl Signed {
         &self,
         supported: &WebPkiSupportedAlgorithms,
     ) -> impl Iterator<Item = &'static dyn SignatureVerificationAlgorithm> {
-        supported.all.iter().copied().filter(|one| *one.signature_alg_id() == *self.algorithm)
+        supported.all.iter().copied().filter(|one| {
+            is_same_algorithm(Values(&one.signature_alg_id()), Values(&self.algorithm))
+        })
     }
 
     pub(super) fn verify(
@@ -114,5 +136,29 @@ impl PublicKey {
         let algorithms = mapped.map(|one| one.1).unwrap_or_default().iter().copied();
         // In TLS 1.3 an ECDSA scheme also fixes the curve, whose algorithm is listed first.
         self.verify(algorithms.take(if is_tls_13 { 1 } else { usize::MAX }), message, signature)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn null_parameters_do_not_distinguish_algorithms() {
+        let is_same = |known: &[u8], other: &[u8]| is_same_algorithm(Values(known), Values(other));
+        let with_null = [&alg_id::ECDSA_SHA256[..], &[5, 0]].concat();
+        assert!(
+            is_same(&alg_id::ECDSA_SHA256, &with_null)
+                && !is_same(&alg_id::ECDSA_SHA384, &with_null)
+        );
+        let hash = b"\x30\x0b\x06\x09\x60\x86\x48\x01\x65\x03\x04\x02\x01";
+        let mask = b"\xa1\x1a\x30\x18\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x08";
+        let pss = |salt| {
+            [RSA_PSS, b"\x30\x30\xa0\x0d", hash, mask, hash, &[0xa2, 3, 2, 1, salt]].concat()
+        };
+        assert!(
+            is_same(&alg_id::RSA_PSS_SHA256, &pss(32))
+                && !is_same(&alg_id::RSA_PSS_SHA256, &pss(20))
+        );
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct Truststore {
     /// Whether this is the system's store of public CAs. Then the extended key usage of
     /// intermediate CAs is enforced too, which Java ignores, because public CAs use it to restrict
     /// an intermediate.
-    is_public: bool,
+    pub(super) is_public: bool,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
 }
 

@@ -50,7 +50,7 @@ impl ServerCertVerifier for ServerVerifier {
             let verified = truststore.verify(end_entity, intermediates, Role::Server);
             let verified = verified.inspect_err(|_| remember(end_entity))?;
             if self.verifies_host_name {
-                host_name::verify(&verified, host)?;
+                host_name::verify(&verified, host, truststore.is_public)?;
             }
         }
         Ok(ServerCertVerified::assertion())
