@@ -42,6 +42,8 @@ pub enum Kind {
     Revocation,
     /// The authorizer denied an operation.
     Denial,
+    /// A client sent a request of an administrative API, whatever its result.
+    AdminRequest,
     /// A request changed the cluster's metadata, groups or records.
     AdminChange,
     /// A principal performed an operation on a resource for the first time.
@@ -55,6 +57,7 @@ impl Kind {
             Self::FailedAuthentication => "failed_authentication",
             Self::Revocation => "revocation",
             Self::Denial => "denial",
+            Self::AdminRequest => "admin_request",
             Self::AdminChange => "admin_change",
             Self::FirstAccess => "first_access",
         }
@@ -64,7 +67,7 @@ impl Kind {
     /// that need no permission must not be able to hide the others.
     fn queue_bytes(self) -> usize {
         match self {
-            Self::FailedAuthentication | Self::Denial => QUEUE_BYTES / 4,
+            Self::FailedAuthentication | Self::Denial | Self::AdminRequest => QUEUE_BYTES / 4,
             Self::Authentication | Self::FirstAccess => QUEUE_BYTES / 2,
             Self::Revocation | Self::AdminChange => QUEUE_BYTES,
         }
@@ -162,13 +165,13 @@ pub fn record(kind: Kind, text: impl FnOnce() -> String) {
 }
 
 /// Records an event unless an equal `access` has been recorded since the node started.
-pub fn first_access(access: impl Hash, text: impl FnOnce() -> String) {
+pub fn record_once(kind: Kind, access: impl Hash, text: impl FnOnce() -> String) {
     let Some(log) = LOG.get() else { return };
     let mut hasher = log.hasher;
     access.hash(&mut hasher);
     let (access, epoch) = (hasher.finish(), log.epoch.load(Relaxed));
     SEEN.with_borrow_mut(|seen| {
-        if seen.insert(access, epoch) && !log.enqueue(Kind::FirstAccess, Some(access), text) {
+        if seen.insert(access, epoch) && !log.enqueue(kind, Some(access), text) {
             seen.hashes.remove(&access);
         }
     });

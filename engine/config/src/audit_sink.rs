@@ -6,16 +6,51 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileExt as _, FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-/// An open destination. Each write starts on a new line, even after a partial write.
+/// A pipe does not interleave writes of at most this size (PIPE_BUF) with those of other writers.
+const ATOMIC_BYTES: usize = 4096;
+/// No event is longer than this.
+const LINE_BYTES_MAX: u64 = 256 * 1024;
+const LINE_START: &[u8] = b"{\"time\":";
+
+/// An open destination, which holds only whole lines. A partial line is truncated, or completed by
+/// the next write where that is impossible.
 pub(super) struct Sink {
     /// `None` for a standard stream.
     path: Option<PathBuf>,
     file: File,
-    is_inside_line: bool,
+    /// The rest of a partial line.
+    unfinished: Vec<u8>,
 }
 
 fn identity(metadata: &Metadata) -> (u64, u64) {
     (metadata.dev(), metadata.ino())
+}
+
+/// Removes the start of an event from the end of a file, and returns whether the file now ends with
+/// a whole line. Other text stays.
+fn truncate_partial_line(file: &File) -> io::Result<bool> {
+    let length = file.metadata()?.len();
+    let mut tail = vec![0; length.min(LINE_BYTES_MAX) as usize];
+    file.read_exact_at(&mut tail, length.saturating_sub(LINE_BYTES_MAX))?;
+    let partial = tail.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
+    let is_event = partial.iter().zip(LINE_START).all(|(a, b)| a == b);
+    Ok(partial.is_empty() || is_event && file.set_len(length - partial.len() as u64).is_ok())
+}
+
+/// Writes until an error, and leaves the unwritten bytes in `rest`. Each write ends with a line.
+fn write_lines(mut file: &File, rest: &mut &[u8]) -> io::Result<()> {
+    while !rest.is_empty() {
+        let is_end = |byte: &u8| *byte == b'\n';
+        let end = rest[..rest.len().min(ATOMIC_BYTES)].iter().rposition(is_end);
+        let end = end.or_else(|| rest.iter().position(is_end)).unwrap_or(rest.len() - 1);
+        match file.write(&rest[..=end]) {
+            Ok(0) => return Err(ErrorKind::WriteZero.into()),
+            Ok(count) => *rest = &rest[count..],
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 impl Sink {
@@ -25,7 +60,7 @@ impl Sink {
             "stderr" | "/dev/stderr" => io::stderr().as_fd().try_clone_to_owned(),
             _ => return Self::open_path(Path::new(destination)),
         };
-        Ok(Self { path: None, file: stream?.into(), is_inside_line: false })
+        Ok(Self { path: None, file: stream?.into(), unfinished: Vec::new() })
     }
 
     /// Opens or creates the audit log's file or named pipe for appending. It also asks for read
@@ -35,11 +70,9 @@ impl Sink {
             |reads| OpenOptions::new().read(reads).append(true).create(true).mode(0o640).open(path);
         let is_pipe = path.metadata().is_ok_and(|found| found.file_type().is_fifo());
         let file = open(true).or_else(|error| if is_pipe { Err(error) } else { open(false) })?;
-        let mut last = [b'\n'];
-        if let Some(at) = file.metadata()?.len().checked_sub(1) {
-            let _ = file.read_at(&mut last, at);
-        }
-        Ok(Self { path: Some(path.to_owned()), file, is_inside_line: last != [b'\n'] })
+        let is_whole = truncate_partial_line(&file).unwrap_or(true);
+        let unfinished = if is_whole { Vec::new() } else { vec![b'\n'] };
+        Ok(Self { path: Some(path.to_owned()), file, unfinished })
     }
 
     fn reopen_if_rotated(&mut self) -> io::Result<()> {
@@ -59,28 +92,26 @@ impl Sink {
     /// Returns the number of lines that were written whole, and the error that stopped the rest.
     pub(super) fn write(&mut self, lines: &str) -> (u64, io::Result<()>) {
         let mut rest = lines.as_bytes();
-        let result = self.write_from(&mut rest);
+        let result = self.prepare().and_then(|()| write_lines(&self.file, &mut rest));
         let written = &lines.as_bytes()[..lines.len() - rest.len()];
-        (written.iter().filter(|byte| **byte == b'\n').count() as u64, result)
+        let mut count = written.iter().filter(|byte| **byte == b'\n').count() as u64;
+        let is_file = || self.path.as_ref().is_some_and(|path| path.is_file());
+        if written.last().is_some_and(|last| *last != b'\n')
+            && !(is_file() && truncate_partial_line(&self.file).unwrap_or(false))
+        {
+            self.unfinished =
+                rest.split_inclusive(|byte| *byte == b'\n').next().unwrap_or(rest).into();
+            count += 1;
+        }
+        (count, result)
     }
 
-    fn write_from(&mut self, rest: &mut &[u8]) -> io::Result<()> {
+    fn prepare(&mut self) -> io::Result<()> {
         self.reopen_if_rotated()?;
-        if self.is_inside_line {
-            self.file.write_all(b"\n")?;
-            self.is_inside_line = false;
-        }
-        while !rest.is_empty() {
-            match self.file.write(rest) {
-                Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                Ok(count) => {
-                    (self.is_inside_line, *rest) = (rest[count - 1] != b'\n', &rest[count..])
-                }
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
+        let mut rest = &self.unfinished[..];
+        let result = write_lines(&self.file, &mut rest);
+        self.unfinished = rest.to_vec();
+        result
     }
 
     /// Flushes the audit log to disk. Errors are ignored, because a pipe or a terminal cannot be
@@ -105,6 +136,9 @@ mod tests {
         assert_eq!(sink.write("c\n").0, 1);
         let texts = [&old, &path].map(|file| std::fs::read_to_string(file).unwrap());
         assert_eq!(texts, ["torn\na\nb\n", "c\n"]);
+        std::fs::write(&old, "a\n{\"time\":\"20").unwrap();
+        assert_eq!(Sink::open_path(&old).unwrap().write("b\n").0, 1);
+        assert_eq!(std::fs::read_to_string(&old).unwrap(), "a\nb\n");
         std::fs::remove_dir_all(dir.path()).unwrap();
         assert!(matches!(sink.write("d\n"), (0, Err(_))));
     }

@@ -47,6 +47,15 @@ pub enum Report<'a> {
         /// The type and name of the resource.
         resource: (Kind, &'a str),
     },
+    /// A client sent an admin request directly. The forwarding broker audits the others.
+    AdminRequest {
+        /// The client.
+        who: &'a Identity,
+        /// The API of the request.
+        key: ApiKey,
+        /// The `client.id` in its header.
+        client_id: &'a str,
+    },
     /// A TLS handshake or a SASL authentication failed.
     LoginFailed {
         /// The name of the controller listener.

@@ -356,6 +356,10 @@ async fn handle_request(
     if version > *version_max || (key == ApiKey::Fetch && version < FETCH_MIN) {
         return Err(WireError::UnsupportedVersion(key as i16, version));
     }
+    if key.api().effect == wire::api_key::Effect::Admin {
+        let client_id = &String::from_utf8_lossy(header.client_id.unwrap_or_default());
+        (node.settings.report)(Report::AdminRequest { who, key, client_id });
+    }
     begin_response(&mut out, key, version, header.correlation_id);
     match key {
         ApiKey::Fetch => {

@@ -2,6 +2,7 @@
 
 use crate::api::cluster_authorization;
 use crate::api::context::{Groups, Partitions, Shares, Topics, Transactions};
+use crate::api::request_log::audit_request;
 use crate::api::standalone_admin;
 use crate::api::{cluster, configs, data, groups, security, shares, streams, topics, transactions};
 use crate::cluster::{forward, forward_configs, forwarded_errors};
@@ -17,6 +18,7 @@ use wire::{ApiKey, WireError};
 pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Outcome {
     shard.requests_begun.set(shard.requests_begun.get() + 1);
     shard.request_counts().on_request(key);
+    audit_request(Partitions(&shard), key, &request);
     let (version, started) = (request.version, clock::now());
     let outcome = match key {
         ApiKey::Produce => data::produce::handle(&shard, &request).await,

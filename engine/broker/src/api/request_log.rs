@@ -2,11 +2,16 @@
 //!
 //! Changes of the cluster metadata are logged by the controller instead.
 
+use crate::api::context::Partitions;
 use crate::network::request::Request;
+use crate::observe::audit;
+use auth::acl::Operation;
 use config::audit_log::{self, Kind};
 use config::logging::{Level, event, limited, line, put_field};
 use metadata::image::MetadataImage;
 use model::{ErrorCode, TopicRef};
+use std::hash::Hash;
+use wire::api_key::{ApiKey, Effect};
 use wire::produce::{ProduceRequest, ProduceResult};
 
 fn with_requester(mut text: String, request: &Request) -> String {
@@ -14,6 +19,39 @@ fn with_requester(mut text: String, request: &Request) -> String {
     put_field(&mut text, "principal", &who.principal);
     put_field(&mut text, "address", &who.host);
     text
+}
+
+/// Whether a request has the listener, the permission and the client ID of a Weir or Kafka broker.
+pub(crate) fn is_from_broker(held: Partitions<'_>, request: &Request) -> bool {
+    const CLIENT_IDS: [&str; 3] = ["weir-broker-", "broker-", "Persister"];
+    let id = request.client().id;
+    held.is_inter_broker(request)
+        && CLIENT_IDS.iter().any(|start| id.starts_with(start))
+        && held.authorizer(request).may_on_cluster(Operation::ClusterAction)
+}
+
+/// Audits a request as its row in the API table requires.
+pub(crate) fn audit_request(held: Partitions<'_>, key: ApiKey, request: &Request) {
+    let is_audited = audit_log::is_enabled()
+        && match key.api().effect {
+            Effect::Read | Effect::Data => false,
+            Effect::Internal => !is_from_broker(held, request),
+            Effect::Admin => true,
+        };
+    if is_audited {
+        audit::admin_request(&request.identity(), key, &request.client().id);
+    }
+}
+
+/// Audits a change once for each connection and resource, because applications may repeat it.
+pub(crate) fn audit_first_change(
+    request: &Request,
+    resource: impl Hash,
+    text: impl FnOnce() -> String,
+) {
+    let principal = request.principal.as_ref().map(|one| &one.identity.principal);
+    let key = (request.peer, principal, resource);
+    audit_log::record_once(Kind::AdminChange, key, || with_requester(text(), request));
 }
 
 /// Logs a change that an administrator's request has made. `text` comes from `event!`.
@@ -24,7 +62,7 @@ pub(crate) fn admin_change(request: &Request, text: String) {
 }
 
 /// Writes a change that an administrator's request has made to the audit log only. It is for
-/// changes that other code writes to the node's log.
+/// changes that other code writes to the node's log, or that applications also make.
 pub(crate) fn audit_admin_change(request: &Request, text: String) {
     audit_log::record(Kind::AdminChange, || with_requester(text, request));
 }

@@ -25,6 +25,19 @@ pub(crate) fn decisions(events: &[Event]) {
     }
 }
 
+/// Audits a request that can change something, before the node authorizes and handles it.
+pub(crate) fn admin_request(who: &Identity, key: ApiKey, client_id: &str) {
+    audit_log::record(Audited::AdminRequest, || {
+        event!(
+            "Received an admin request.",
+            principal = who.principal,
+            address = who.host,
+            api = key.api().name,
+            client_id = client_id
+        )
+    });
+}
+
 /// Logs a denial as a warning, and an allowed operation at the debug level. The rate limit is per
 /// API and address, so that a client's retries of one request do not hide its other requests.
 pub(crate) fn authorization(
@@ -56,7 +69,9 @@ pub(crate) fn reports_allowed() -> bool {
 pub(crate) fn access(who: &Identity, key: ApiKey, operation: Operation, resource: (Kind, &str)) {
     let access = (&who.principal, operation.number(), resource.0.number(), resource.1);
     let sentence = "A principal accessed a resource for the first time.";
-    audit_log::first_access(access, || operation_text(sentence, who, key, operation, resource));
+    audit_log::record_once(Audited::FirstAccess, access, || {
+        operation_text(sentence, who, key, operation, resource)
+    });
 }
 
 fn operation_text(

@@ -91,6 +91,7 @@ fn log(report: Report<'_>) {
         Report::Authenticated { listener, who, mechanism } => {
             audit::authenticated(listener, who, mechanism);
         }
+        Report::AdminRequest { who, key, client_id } => audit::admin_request(who, key, client_id),
         Report::Revoked { who, peer } => audit::certificate_revoked(who, peer),
         Report::Allowed { who, key, operation, resource } => {
             audit::access(who, key, operation, resource);

@@ -1,10 +1,13 @@
 //! The audit log: its events, its rotation, and a destination that does not keep up.
 
 use crate::common::{BrokerExt, Client, batch, fetch_all, refusal, serve, temporary};
+use crate::produce_consume::text;
 use model::ErrorCode;
 use serde_json::Value;
 use std::path::Path;
 use testkit::{Broker, Command, eventually, free_port};
+use wire::api_key::{APIS, Effect};
+use wire::messages::*;
 
 const SECURED: [&str; 7] = [
     "--listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
@@ -129,4 +132,84 @@ fn broker_refuses_to_start_if_the_audit_log_file_cannot_be_opened() {
     std::fs::create_dir(dir.path().join("data")).unwrap();
     let command = command(dir.path(), &dir.path().join("missing/audit.log"), &[]);
     assert!(refusal(command, &dir.path().join("data")).contains("weir.audit.log.file"));
+}
+
+#[test]
+fn every_api_that_changes_something_for_an_administrator_is_audited() {
+    let dir = temporary();
+    let file = dir.path().join("audit.log");
+    let mut broker = command(dir.path(), &file, &[]).start();
+    for api in APIS {
+        let mut client = broker.client();
+        let frame = client.frame(api.key, api.version_min, |_| ());
+        client.send(&frame);
+        client.receive();
+    }
+    broker.stop();
+    let audited = events(&file, "admin_request", &["api"]);
+    for api in APIS {
+        let verbs = ["Create", "Delete", "Alter", "Elect", "Unregister", "Voter", "Write"];
+        let is_change = verbs.iter().any(|verb| api.name.contains(verb))
+            || matches!(api.effect, Effect::Admin | Effect::Internal);
+        assert_eq!(audited.iter().any(|name| name == api.name), is_change, "{}", api.name);
+    }
+}
+
+#[test]
+fn aborts_and_offset_resets_are_audited_although_applications_use_their_apis() {
+    let dir = temporary();
+    let file = dir.path().join("audit.log");
+    let flags = ["--offsets.topic.num.partitions=1", "--transaction.state.log.num.partitions=1"];
+    let mut broker = command(dir.path(), &file, &flags).start();
+    let (at, mut client) = (&broker.address.clone(), broker.client());
+    client.create("t", 1);
+    for _ in 0..2 {
+        text(at, "group reset-offsets g --topic t --to-earliest --execute", "");
+    }
+    let init = InitProducerIdRequest {
+        transactional_id: Some("pay".into()),
+        transaction_timeout_ms: 600_000,
+        ..Default::default()
+    };
+    let mut producer = InitProducerIdResponse::default();
+    eventually("the coordinator is loaded", || {
+        producer = client.call(&init, 1);
+        producer.error_code == 0
+    });
+    let InitProducerIdResponse { producer_id, producer_epoch, .. } = producer;
+    let begin = AddOffsetsToTxnRequest {
+        transactional_id: "pay".into(),
+        producer_id,
+        producer_epoch,
+        group_id: "g".into(),
+    };
+    assert_eq!(client.call::<_, AddOffsetsToTxnResponse>(&begin, 1).error_code, 0);
+    let topics = vec![WritableTxnMarkerTopic { name: "t".into(), partition_indexes: vec![0, 9] }];
+    let markers =
+        vec![WritableTxnMarker { producer_id, producer_epoch, topics, ..Default::default() }];
+    client.call::<_, WriteTxnMarkersResponse>(&WriteTxnMarkersRequest { markers }, 1);
+    text(at, "transaction abort pay", "");
+    broker.stop();
+    let reset = "Committed offsets from outside a group.";
+    let fenced = "Fenced a producer and aborted its transaction.";
+    assert_eq!(
+        events(&file, "admin_change", &["message"]),
+        ["Created a topic.", reset, reset, "Aborted a transaction.", fenced]
+    );
+}
+
+#[test]
+#[ignore = "needs root to mount a tmpfs: cargo xtask check"]
+fn full_disk_leaves_no_partial_line_in_the_audit_log() {
+    let (dir, disk) = (temporary(), crate::common::Mounted::tmpfs(64 * 1024));
+    let file = disk.0.path().join("audit.log");
+    let mut broker = command(dir.path(), &file, &SECURED).start();
+    let mut intern = client_of(&broker, "intern");
+    eventually("the disk is full", || {
+        assert!((0..100).all(|_| intern.produce("t", -1, &batch(1, 10)).unwrap().0 == 29));
+        metric(&broker, "weir_audit_events_dropped_total") > 0
+    });
+    assert!(broker.terminate().unwrap().success());
+    assert!(events(&file, "denial", &["api"]).len() > 100);
+    assert!(std::fs::read(&file).unwrap().ends_with(b"}\n"));
 }

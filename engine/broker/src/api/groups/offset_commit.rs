@@ -2,9 +2,11 @@
 //! errors of KIP-848, v10 topic ids.
 
 use crate::api::context::Groups;
+use crate::api::request_log::audit_first_change;
 use crate::network::request::Request;
 use crate::shard::response::read;
 use auth::acl::Operation;
+use config::logging::event;
 use model::ErrorCode;
 use std::rc::Rc;
 use wire::WireError;
@@ -69,11 +71,38 @@ pub(crate) async fn handle(
             }
         }
     }
+    if body.member_id.is_empty() && config::audit_log::is_enabled() {
+        audit_outside_commit(request, &body, &response);
+    }
     for (topic, error) in denied {
         let alone = OffsetCommitRequest { topics: vec![topic], ..Default::default() };
         response.topics.extend(refused(&alone, error).topics);
     }
     Ok(response)
+}
+
+/// An offset reset looks like the commit of a consumer that assigns its own partitions.
+fn audit_outside_commit(
+    request: &Request,
+    body: &OffsetCommitRequest,
+    response: &OffsetCommitResponse,
+) {
+    for (topic, results) in body.topics.iter().zip(&response.topics) {
+        let pairs = topic.partitions.iter().zip(&results.partitions);
+        let committed = pairs.filter(|(_, result)| result.error_code == 0).map(|(one, _)| one);
+        if committed.clone().next().is_some() {
+            audit_first_change(request, (&body.group_id, &topic.name), || {
+                let offsets = committed
+                    .map(|one| format!("{}:{}", one.partition_index, one.committed_offset));
+                event!(
+                    "Committed offsets from outside a group.",
+                    group = body.group_id,
+                    topic = topic.name,
+                    offsets = Vec::from_iter(offsets).join(",")
+                )
+            });
+        }
+    }
 }
 
 fn refused(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResponse {

@@ -2,10 +2,12 @@
 //! PRODUCER_FENCED, v5 KIP-890.
 
 use crate::api::context::Transactions;
+use crate::api::request_log::audit_admin_change;
 use crate::coordinators::transactions::fenced_since;
 use crate::network::request::Request;
 use crate::shard::response::read;
 use auth::acl::Operation;
+use config::logging::event;
 use model::{ErrorCode, Producer, ProducerId};
 use wire::WireError;
 use wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
@@ -23,7 +25,7 @@ pub(crate) async fn handle(
         None => authorizer.idempotent_write(),
     };
     let begun = match may {
-        Ok(()) => init(transactions, body).await,
+        Ok(()) => init(transactions, request, body).await,
         Err(error) => Err(error),
     };
     let response = match begun {
@@ -42,6 +44,7 @@ pub(crate) async fn handle(
 
 async fn init(
     transactions: Transactions<'_>,
+    sender: &Request,
     request: InitProducerIdRequest,
 ) -> Result<Producer, ErrorCode> {
     if request.producer_id.is_some() != request.producer_epoch.is_some() {
@@ -60,7 +63,14 @@ async fn init(
     let (name, timeout_ms) = (id.clone(), request.transaction_timeout_ms);
     let step = transactions.step(&id, move |here, coordinator, now| {
         let fresh = here.take_producer_id()?;
-        coordinator.init_producer_id(now, &name, timeout_ms, has, fresh)
+        let was_ending = coordinator.is_ending(&name);
+        let result = coordinator.init_producer_id(now, &name, timeout_ms, has, fresh);
+        Ok::<_, ErrorCode>((result, !was_ending && coordinator.is_ending(&name)))
     });
-    step.await?
+    let (result, has_aborted) = step.await??;
+    if has_aborted && has.is_none() {
+        let text = event!("Fenced a producer and aborted its transaction.", transactional_id = id);
+        audit_admin_change(sender, text);
+    }
+    result
 }

@@ -2,8 +2,10 @@
 //! a hanging one (KIP-664).
 
 use crate::api::context::Partitions;
+use crate::api::request_log::{admin_change, is_from_broker};
 use crate::network::request::Request;
 use crate::shard::response::read;
+use config::logging::event;
 use metadata::image::MetadataImage;
 use model::{ErrorCode, Marker, Producer, ProducerId};
 use runtime::Slice;
@@ -40,12 +42,27 @@ pub(crate) async fn handle(
     // Kafka's coordinator may list a producer twice, but reads only its last result. The results
     // are therefore merged by producer.
     let mut by_producer: BTreeMap<i64, Vec<TopicErrors>> = BTreeMap::new();
+    let is_from_client = !is_from_broker(partitions, request);
     for (marker, results) in body.markers.iter().zip(markers) {
+        results.iter().filter(|_| is_from_client).for_each(|topic| log(request, marker, topic));
         by_producer.entry(marker.producer_id).or_default().extend(results);
         slice.yield_if_over().await;
     }
     let result = |(producer_id, topics)| WritableTxnMarkerResult { producer_id, topics };
     Ok(WriteTxnMarkersResponse { markers: by_producer.into_iter().map(result).collect() })
+}
+
+fn log(request: &Request, marker: &WritableTxnMarker, topic: &TopicErrors) {
+    let outcome = if marker.transaction_result { "Committed" } else { "Aborted" };
+    for written in topic.partitions.iter().filter(|one| one.error_code == 0) {
+        let text = event!(
+            "{outcome} a transaction.",
+            partition = format!("{}-{}", topic.name, written.partition_index),
+            producer_id = marker.producer_id,
+            producer_epoch = marker.producer_epoch
+        );
+        admin_change(request, text);
+    }
 }
 
 async fn mark(
