@@ -373,6 +373,24 @@ groups:
           summary: "The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires within 14 days, or has expired."
           runbook_url: docs/operations/alerts.md#weircertificateexpiring
 
+      - alert: WeirCrlExpiring
+        expr: weir_crl_expiry_seconds < 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A CRL for the {{ $labels.listener }} connections of {{ $labels.instance }} expires within a day, or has expired."
+          runbook_url: docs/operations/alerts.md#weircrlexpiring
+
+      - alert: WeirTlsFileUnusable
+        expr: weir_tls_file_unusable == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A keystore, truststore or CRL for the {{ $labels.listener }} connections of {{ $labels.instance }} cannot be loaded."
+          runbook_url: docs/operations/alerts.md#weirtlsfileunusable
+
       - alert: WeirOAuthKeyFetchFailing
         expr: rate(weir_oauth_key_fetch_failures_total[5m]) > 0
         for: 10m

@@ -11,6 +11,8 @@ PARTITION = f'{A},group="g",topic="t",partition="0"'
 MINUTES = 120
 ZERO, ONE = f"0x{MINUTES}", f"1x{MINUTES}"
 KEY_FETCH_FAILURES = f'weir_oauth_key_fetch_failures_total{{{A},listener="SASL_SSL"}}'
+CRL_EXPIRY = f'weir_crl_expiry_seconds{{{A},listener="broker-to-broker"}}'
+UNUSABLE_FILE = f'weir_tls_file_unusable{{{A},listener="SSL"}}'
 CUT_AGE = f"weir_remote_cut_age_seconds{{{A}}}"
 UPLOAD_LAG = f"weir_remote_upload_lag_seconds{{{A}}}"
 CORRUPT_OBJECTS = f"weir_remote_corrupt_objects_total{{{A}}}"
@@ -172,6 +174,10 @@ CASES = {
     "a transaction of 15 minutes": (stalled("transaction", "0x104 1x15"), None),
     "uploads fall behind": ({UPLOAD_LAG: rising(30)}, "WeirRemoteUploadLag"),
     "uploads wait for a minute": ({UPLOAD_LAG: f"60x{MINUTES}"}, None),
+    "a CRL has 23 hours left": ({CRL_EXPIRY: f"90000-60x{MINUTES}"}, "WeirCrlExpiring"),
+    "a CRL has a week left": ({CRL_EXPIRY: f"604800-60x{MINUTES}"}, None),
+    "a keystore stays unusable": ({UNUSABLE_FILE: ONE}, "WeirTlsFileUnusable"),
+    "a keystore is being replaced": ({UNUSABLE_FILE: "0x118 1x1"}, None),
     "the cut stands still": ({CUT_AGE: f"3600+60x{MINUTES}"}, "WeirRemoteCutOld"),
     "the cut follows hourly uploads": ({CUT_AGE: f"4200x{MINUTES}"}, None),
     "a corrupt object": (
