@@ -153,6 +153,7 @@ pub(super) async fn remove(cluster: &mut Cluster, id: i32) -> Result<(), String>
         let voters: Vec<i32> = quorum.current_voters.iter().map(|one| one.replica_id).collect();
         return Err(format!("controller {id} is not a voter; the voters are {voters:?}"));
     };
+    super::restart::check_voter_removal(cluster, id, &quorum).await?;
     let request = RemoveRaftVoterRequest {
         cluster_id: None,
         voter_id: id,

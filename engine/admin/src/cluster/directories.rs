@@ -107,13 +107,14 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
 }
 
 impl Move {
-    /// Finds the broker's log directory with this path. The error lists the valid paths.
+    /// Finds the broker's log directory with this path. An offline one is an error, because the
+    /// broker lists none of its partitions.
     fn find<'d>(
         &self,
         dirs: &'d [DescribeLogDirsResult],
         path: &Path,
     ) -> Result<&'d DescribeLogDirsResult, String> {
-        dirs.iter().find(|dir| Path::new(&dir.log_dir) == path).ok_or_else(|| {
+        let found = dirs.iter().find(|dir| Path::new(&dir.log_dir) == path).ok_or_else(|| {
             let known: Vec<&str> = dirs.iter().map(|dir| &*dir.log_dir).collect();
             format!(
                 "broker {} has no log directory {}; its directories are {}",
@@ -121,14 +122,52 @@ impl Move {
                 path.display(),
                 known.join(", ")
             )
-        })
+        })?;
+        if found.error_code != 0 {
+            let what = format!(
+                "the log directory {} of broker {} is offline",
+                path.display(),
+                self.broker
+            );
+            return Err(format_error(
+                &what,
+                found.error_code,
+                Some("no partition can move from or to it"),
+            ));
+        }
+        Ok(found)
+    }
+
+    /// Fails unless the directory `from` provably holds no partition.
+    async fn check_emptied(
+        &self,
+        cluster: &mut Cluster,
+        address: &str,
+        from: &Path,
+    ) -> Result<(), String> {
+        let request = DescribeLogDirsRequest { topics: None, with_health: true };
+        let response: DescribeLogDirsResponse = cluster.request_at(address, &request).await?;
+        let is_empty = replicas_in(self.find(&response.results, from)?, false).next().is_none();
+        let from = from.display();
+        match response.offline.first() {
+            _ if !is_empty => Err(format!(
+                "{from} received new partitions during the move; run the command again"
+            )),
+            Some(one) => Err(format!(
+                "the online partitions have moved, but offline ones of {} may remain in {from}; see \
+                 `weir cluster health`",
+                one.topic
+            )),
+            None => Ok(()),
+        }
     }
 
     pub(super) async fn run(self, cluster: &mut Cluster) -> Result<(), String> {
         let address = cluster.address_of(self.broker);
         let address =
             address.ok_or(format!("broker {} does not exist or is fenced", self.broker))?;
-        let dirs = describe_log_dirs(cluster, &address).await?;
+        let dirs = describe_log_dirs(cluster, &address).await;
+        let dirs = dirs.map_err(|why| format!("broker {}: {why}", self.broker))?;
         let DescribeLogDirsResult { log_dir: path, is_cordoned, .. } =
             self.find(&dirs, &self.to)?.clone();
         let from = match &self.from {
@@ -174,13 +213,7 @@ impl Move {
             if let (Some(from), None) =
                 (self.from.as_ref().filter(|from| **from != self.to), &self.topic)
             {
-                let dirs = describe_log_dirs(cluster, &address).await?;
-                if replicas_in(self.find(&dirs, from)?, false).count() > 0 {
-                    return Err(format!(
-                        "{} received new partitions during the move; run the command again",
-                        from.display()
-                    ));
-                }
+                self.check_emptied(cluster, &address, from).await?;
             }
         }
         let are = if self.wait { "are in" } else { "are moving to" };

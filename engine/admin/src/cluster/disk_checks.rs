@@ -19,6 +19,7 @@ const FREE_BYTES_MIN: i64 = 1024 * 1024;
 const OVERDUE_INTERVALS: i64 = 2;
 /// A pass over an idle broker also takes a moment, however short the interval is.
 const OVERDUE_MS_MIN: i64 = 60_000;
+pub(super) const NO_RESPONSE: &str = "no response";
 
 pub(super) type Responses = BTreeMap<i32, Result<DescribeLogDirsResponse, String>>;
 
@@ -27,7 +28,7 @@ async fn describe(node: &Node, settings: &Settings) -> Result<DescribeLogDirsRes
     let exchange =
         async { Connection::open(&node.address, settings).await?.request(&request).await };
     let response: DescribeLogDirsResponse =
-        within(probe::limit(settings), exchange).await.ok_or("no response")??;
+        within(probe::limit(settings), exchange).await.ok_or(NO_RESPONSE)??;
     match ErrorCode::from_code(response.error_code) {
         // Kafka before 3.2 answers a denied request with no directories.
         ErrorCode::None if !response.results.is_empty() => Ok(response),

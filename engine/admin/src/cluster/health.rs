@@ -2,16 +2,15 @@
 
 use super::balance_checks;
 use super::check::Check;
-use super::disk_checks;
-use super::known::{
-    all_partitions, effective_min_isr, min_isr_by_topic, out_of_sync_replicas, registered,
-};
+use super::disk_checks::{self, NO_RESPONSE};
+use super::evidence::Evidence;
+use super::known::{effective_min_isr, min_isr_by_topic, out_of_sync_replicas, registered};
 use super::probe::{self, Controller};
 use super::reassignments::ongoing;
 use crate::failures::join_failures;
 use crate::offsets::Partition;
 use crate::view::{Format, View};
-use client::{Cluster, within};
+use client::{Cluster, Settings, within};
 use serde_json::json;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,13 +45,18 @@ fn verdict(checks: &[Check]) -> Result<(), String> {
 }
 
 async fn checks(cluster: &mut Cluster) -> Result<Vec<Check>, String> {
-    let mut partitions = all_partitions(cluster, Vec::new()).await?;
+    let (nodes, settings) = (cluster.nodes().to_vec(), cluster.settings().clone());
+    let (evidence, mut unreachable) =
+        runtime::both(Evidence::gather(cluster), unreachable_brokers(&nodes, &settings)).await;
+    let Evidence { mut partitions, disks, controller, hidden } = evidence?;
+    // A broker with a stalled disk or shard may still accept connections.
+    for (id, _) in disks.iter().filter(|(_, one)| one.as_ref().is_err_and(|why| why == NO_RESPONSE))
+    {
+        unreachable.entry(*id).or_insert_with(|| NO_RESPONSE.to_owned());
+    }
+    let unreachable =
+        Vec::from_iter(unreachable.iter().map(|(id, why)| format!("broker {id} ({why})")));
     let mut fenced = fenced_brokers(cluster, &partitions).await?;
-    let (address, settings) = (cluster.any_address().await?, cluster.settings().clone());
-    let brokers = runtime::both(unreachable_brokers(cluster), disk_checks::describe_all(cluster));
-    let (controller, (unreachable, disks)) =
-        runtime::both(probe::controller(&address, &settings), brokers).await;
-    disk_checks::remove_offline_replicas(&disks, &mut partitions);
     let is_active = matches!(controller, Controller::Active(_));
     let is_stale = matches!(controller, Controller::Missing(_));
     let of_metadata =
@@ -68,12 +72,20 @@ async fn checks(cluster: &mut Cluster) -> Result<Vec<Check>, String> {
         of_metadata(Check::of("fenced-brokers", &fenced, "none".into(), remedy)),
         Check::of("unreachable-brokers", &unreachable, responding, "check process and network"),
     ];
-    checks.extend(partition_checks(cluster, &partitions).await.map(of_metadata));
+    let hidden = Vec::from_iter(hidden.into_iter().map(|topic| topic.name));
+    let of_all_topics = |check| {
+        of_metadata(check)
+            .unless_unknown(hidden.first().map(|_| "the ACLs hide some topics".into()))
+    };
+    checks.extend(partition_checks(cluster, &partitions).await.map(of_all_topics));
     checks.extend(disk_checks::checks(&disks));
     checks.extend(
         balance_checks::run(cluster, partitions, unreachable.is_empty()).await.map(of_metadata),
     );
     checks.extend(tiering_check(&disks));
+    let remedy = "use a principal with the Describe permission on all topics";
+    checks
+        .extend(hidden.first().map(|_| Check::of("hidden-topics", &hidden, String::new(), remedy)));
     Ok(checks)
 }
 
@@ -126,15 +138,15 @@ async fn fenced_brokers(
     Ok(fenced)
 }
 
-async fn unreachable_brokers(cluster: &Cluster) -> Vec<String> {
+async fn unreachable_brokers(nodes: &[client::Node], settings: &Settings) -> BTreeMap<i32, String> {
     let failures = RefCell::new(BTreeMap::new());
     let probe = async |node: &client::Node| {
-        if let Err(why) = probe::broker(&node.address, cluster.settings()).await {
-            failures.borrow_mut().insert(node.id, format!("broker {} ({why})", node.id));
+        if let Err(why) = probe::broker(&node.address, settings).await {
+            failures.borrow_mut().insert(node.id, why);
         }
     };
-    runtime::all(cluster.nodes().iter().map(&probe).collect()).await;
-    failures.take().into_values().collect()
+    runtime::all(nodes.iter().map(&probe).collect()).await;
+    failures.take()
 }
 
 /// Removes the replicas that a reassignment is still adding, as Kafka's UnderReplicatedPartitions

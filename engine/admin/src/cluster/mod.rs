@@ -7,8 +7,10 @@ mod controllers;
 mod directories;
 mod disk_checks;
 mod elections;
+mod evidence;
 mod free_space;
 pub(crate) mod health;
+mod hidden_topics;
 mod known;
 mod plan_dirs;
 mod plan_file;
@@ -19,11 +21,12 @@ mod reassignments;
 mod restart;
 mod throttle;
 
+use self::evidence::{Evidence, sentences};
 use self::known::under_min_isr;
 use self::known::{all_partitions, out_of_sync_replicas, quorum, registered};
 use super::failures::{format_error, join_failures};
 use super::sizes;
-use super::view::{Format, View, print_line};
+use super::view::{Format, View, print_line, warn};
 use clap::{Args, Subcommand};
 use client::Cluster;
 use serde_json::{Value, json};
@@ -234,6 +237,13 @@ async fn brokers(cluster: &mut Cluster, format: Format) -> Result<(), String> {
         ]);
     }
     view.show(format);
+    if let Some((topic, _)) =
+        sizes.values().flat_map(|one| one.keys()).find(|id| !all.contains_key(id))
+    {
+        warn(&format!(
+            "the counts omit topics that are new or hidden by the ACLs, such as {topic}"
+        ));
+    }
     join_failures(failures)
 }
 
@@ -243,8 +253,16 @@ async fn partitions(
     only: Only,
     format: Format,
 ) -> Result<(), String> {
-    let mut all = all_partitions(cluster, topics).await?;
-    if only.offline || only.under_replicated || only.under_min_isr {
+    let is_filtered = only.offline || only.under_replicated || only.under_min_isr;
+    let (mut all, mut gaps) = (all_partitions(cluster, topics.clone()).await?, Vec::new());
+    if is_filtered && topics.is_empty() {
+        let evidence = Evidence::gather(cluster).await?;
+        gaps = match evidence.check_permissions(|_| true) {
+            Ok(()) => sentences(evidence.unresponsive(None)),
+            Err(why) => vec![why],
+        };
+        all = evidence.partitions;
+    } else if is_filtered {
         disk_checks::remove_offline_replicas(&disk_checks::describe_all(cluster).await, &mut all);
     }
     if only.under_min_isr {
@@ -268,6 +286,12 @@ async fn partitions(
         ]);
     }
     view.show(format);
+    let gaps = gaps.iter().map(|why| format!("the list may be incomplete: {why}"));
+    // An empty list of offline partitions is the condition for replacing a disk.
+    if only.offline && !all.values().any(is_shown) {
+        return join_failures(gaps.collect());
+    }
+    gaps.for_each(|gap| warn(&gap));
     Ok(())
 }
 
@@ -278,14 +302,15 @@ async fn unregister(cluster: &mut Cluster, broker_id: i32) -> Result<(), String>
             "broker {broker_id} is running; reassign its partitions and stop it first"
         ));
     }
-    let all = all_partitions(cluster, Vec::new()).await?;
-    let has = all.values().filter(|one| one.replica_nodes.contains(&broker_id)).count();
+    let evidence = Evidence::gather(cluster).await?;
+    let has = evidence.replicas_on(broker_id);
     if has > 0 {
         return Err(format!(
             "{has} partitions are assigned to broker {broker_id}; move them first (weir cluster \
              reassign plan)"
         ));
     }
+    evidence.check_drained(&[broker_id])?;
     let request = UnregisterBrokerRequest { broker_id };
     let response: UnregisterBrokerResponse = cluster.request_controller(&request).await?;
     if response.error_code != 0 {

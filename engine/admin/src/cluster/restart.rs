@@ -1,15 +1,17 @@
 //! The `weir cluster restart-check` command, which checks that the ISRs and the controller quorum
 //! can tolerate the restart of a node.
 
+use super::evidence::{Evidence, Reasons};
 use super::known::{
-    all_partitions, describe_quorum, effective_min_isr, min_isr_by_topic, now_ms,
-    out_of_sync_replicas, print_note, registered,
+    describe_quorum, effective_min_isr, min_isr_by_topic, now_ms, out_of_sync_replicas, print_note,
+    registered,
 };
 use super::reassignments;
+use crate::failures::join_failures;
 use crate::offsets::Partition;
 use crate::view::{Format, View, print_line};
 use client::Cluster;
-use model::{DirectoryId, ErrorCode};
+use model::DirectoryId;
 use runtime::timer;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -22,9 +24,6 @@ const CURRENT_WITHIN_MS: i64 = 5_000;
 /// The number of polls, and the pause before each, while waiting for voters to fetch. A live voter
 /// fetches twice per second.
 const VOTER_FETCH_POLLS: (u32, Duration) = (30, Duration::from_millis(100));
-
-/// The reasons against a restart, each as a resource and an explanation.
-type Reasons = Vec<(String, String)>;
 
 /// Returns the partitions on `node` that already have another replica outside the ISR.
 fn partitions_at_risk(node: i32, all: &BTreeMap<Partition, MetadataPartition>) -> Reasons {
@@ -43,22 +42,14 @@ fn is_required_for_majority(node: i32, quorum: &DescribedQuorumPartition) -> boo
     voters.len() < 3 && voters.iter().any(|one| one.replica_id == node)
 }
 
-/// Returns a reason if the other voters would not form a majority. A voter counts only if it has
-/// fetched since the `first` description, because a voter that stopped just before then still looks
-/// caught up.
-fn controllers_at_risk(
+/// The voters other than `node` that cannot be counted on. A voter counts only if it has fetched
+/// since the `first` description, because a voter that stopped just before then still looks caught
+/// up.
+fn absent_voters(
     node: i32,
     first: &DescribedQuorumPartition,
     quorum: &DescribedQuorumPartition,
-) -> Reasons {
-    let voters = &quorum.current_voters;
-    if voters.len() < first.current_voters.len() {
-        return vec![("controllers".to_owned(), "a voter has just been removed".to_owned())];
-    }
-    let has_part = voters.iter().any(|one| one.replica_id == node);
-    if !has_part || is_required_for_majority(node, quorum) {
-        return Vec::new();
-    }
+) -> Vec<i32> {
     let (since_ms, now_ms) = (now_ms(first), now_ms(quorum));
     let is_current = |one: &QuorumReplica| {
         let at_ms = one.last_caught_up_timestamp;
@@ -76,11 +67,28 @@ fn controllers_at_risk(
                 && one.last_fetch_timestamp > voter.last_fetch_timestamp
         })
     };
-    let others = voters.iter().filter(|one| one.replica_id != node);
-    let away: Vec<i32> = others
+    let others = quorum.current_voters.iter().filter(|one| one.replica_id != node);
+    others
         .filter(|one| (has_timestamps && !is_current(one)) || lost_disk(one))
         .map(|one| one.replica_id)
-        .collect();
+        .collect()
+}
+
+/// Returns a reason if the other voters would not form a majority.
+fn controllers_at_risk(
+    node: i32,
+    first: &DescribedQuorumPartition,
+    quorum: &DescribedQuorumPartition,
+) -> Reasons {
+    let voters = &quorum.current_voters;
+    if voters.len() < first.current_voters.len() {
+        return vec![("controllers".to_owned(), "a voter has just been removed".to_owned())];
+    }
+    let has_part = voters.iter().any(|one| one.replica_id == node);
+    if !has_part || is_required_for_majority(node, quorum) {
+        return Vec::new();
+    }
+    let away = absent_voters(node, first, quorum);
     let left = voters.len() - 1 - away.len();
     if left > voters.len() / 2 {
         return Vec::new();
@@ -92,21 +100,38 @@ fn controllers_at_risk(
     vec![("controllers".to_owned(), why)]
 }
 
-/// Like `controllers_at_risk`, but polls until the live voters have had time to fetch.
-async fn check_controllers(
+/// Fails if the voters that remain after the removal of `node` would not form a majority.
+pub(super) async fn check_voter_removal(
     cluster: &mut Cluster,
     node: i32,
     first: &DescribedQuorumPartition,
-) -> Result<Reasons, String> {
+) -> Result<(), String> {
+    let at_risk = |quorum: &DescribedQuorumPartition| {
+        let away = absent_voters(node, first, quorum);
+        let is_lost = !away.is_empty() && 2 * away.len() + 1 >= quorum.current_voters.len();
+        Vec::from_iter(is_lost.then(|| format!(
+            "removing controller {node} would leave no majority, because {away:?} do not respond; \
+             start or remove them first"
+        )))
+    };
+    join_failures(poll_voters(cluster, first, at_risk).await?)
+}
+
+/// Returns the reasons that `at_risk` still finds once the live voters have had time to fetch.
+async fn poll_voters<T>(
+    cluster: &mut Cluster,
+    first: &DescribedQuorumPartition,
+    at_risk: impl Fn(&DescribedQuorumPartition) -> Vec<T>,
+) -> Result<Vec<T>, String> {
     let (looks, pause) = VOTER_FETCH_POLLS;
-    let mut reasons = controllers_at_risk(node, first, first);
+    let mut reasons = at_risk(first);
     for _ in 0..looks {
         if reasons.is_empty() {
             break;
         }
         timer::sleep(pause).await;
         if let Some(Ok(now)) = describe_quorum(cluster).await? {
-            reasons = controllers_at_risk(node, first, &now);
+            reasons = at_risk(&now);
         }
     }
     Ok(reasons)
@@ -172,19 +197,17 @@ pub(super) async fn check(
             return Err(format!("node {node} does not exist"));
         }
         let of_controllers = match &described {
-            Ok(Some(first)) => check_controllers(cluster, node, first).await?,
-            Ok(None) => Vec::new(),
-            Err(ErrorCode::ClusterAuthorizationFailed) => {
-                return Err(
-                    "describing the quorum requires the Describe permission on the cluster"
-                        .to_owned(),
-                );
+            Ok(Some(first)) => {
+                poll_voters(cluster, first, |now| controllers_at_risk(node, first, now)).await?
             }
+            Ok(None) => Vec::new(),
             Err(_) => {
                 vec![("controllers".to_owned(), "no controller describes the quorum".to_owned())]
             }
         };
-        let mut all = all_partitions(cluster, Vec::new()).await?;
+        let evidence = Evidence::gather(cluster).await?;
+        evidence.check_permissions(|id| id == node)?;
+        let (faults, mut all) = (evidence.faults(Some(node)), evidence.partitions);
         // Ignore shadow replicas, which are never in the ISR. If the controller cannot list them,
         // all replicas are counted.
         for (id, shadows) in
@@ -192,7 +215,7 @@ pub(super) async fn check(
         {
             all.entry(id).and_modify(|one| one.replica_nodes.retain(|id| !shadows.contains(id)));
         }
-        let reasons = [partitions_at_risk(node, &all), of_controllers].concat();
+        let reasons = [faults, partitions_at_risk(node, &all), of_controllers].concat();
         if reasons.is_empty() {
             warn_of_interruptions(cluster, node, &all).await?;
             if controllers.is_some_and(|quorum| is_required_for_majority(node, &quorum)) {

@@ -144,6 +144,11 @@ impl Node {
         self.config.member.as_ref().is_some_and(|member| member.stays_fenced)
     }
 
+    /// Whether a configured log directory is offline. One that failed at startup is not in `dirs`.
+    pub(crate) fn is_offline(&self, path: &std::path::Path) -> bool {
+        self.dirs.iter().find(|dir| dir.path == *path).is_none_or(|dir| dir.health.is_offline())
+    }
+
     /// Whether this index into `listeners` is the inter-broker listener.
     pub(crate) fn is_inter_broker_listener(&self, listener: u16) -> bool {
         let name = &self.listeners[usize::from(listener)].name;

@@ -55,6 +55,7 @@ mod records;
 mod reference;
 mod restore;
 mod revocation_lists;
+mod safety_checks;
 mod scaling;
 mod scrubbing;
 mod secured;

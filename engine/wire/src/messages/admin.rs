@@ -165,6 +165,16 @@ message! {
         // Only with `with_health`: whether the broker has an object store, and why tiering is paused.
         has_store: bool = false, 2.. in 10_004,
         tiering_pause: String = String::new(), 2.. in 10_005,
+        // Only with `with_health`: the topics of the whole cluster that the client may not describe.
+        reports_hidden: bool = false, 2.. in 10_006,
+        hidden: Vec<HiddenTopic> = Vec::new(), 2.. in 10_007,
+    }
+}
+message! {
+    /// A topic that the ACLs remove from a client's metadata, and the brokers with its replicas.
+    HiddenTopic {
+        name: String = String::new(), _,
+        brokers: Vec<i32> = Vec::new(), _,
     }
 }
 

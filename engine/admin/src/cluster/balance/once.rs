@@ -9,7 +9,8 @@ use super::partition_move::Move;
 use super::report::{Report, some_of};
 use super::throttles::{self, Throttles};
 use crate::cluster::elections;
-use crate::cluster::known::{all_partitions, print_note, quorum};
+use crate::cluster::evidence::Evidence;
+use crate::cluster::known::{print_note, quorum};
 use crate::cluster::plan_file::PartitionAssignment;
 use crate::cluster::reassignments::{finish_plan, without};
 use crate::view::{Format, print_json, print_line, warn};
@@ -111,6 +112,24 @@ fn set_factors(
     Ok(())
 }
 
+/// Fails if a plan cannot see every replica of the brokers that it drains. Other hidden replicas
+/// only make the plan less even.
+fn check_visible(evidence: &Evidence, is_leaving: impl Fn(i32) -> bool) -> Result<(), String> {
+    evidence.check_permissions(is_leaving)?;
+    evidence.check_permissions(|_| true).unwrap_or_else(|why| warn(&why));
+    Ok(())
+}
+
+/// Warns of the partitions that a plan must leave on a drained broker, because they have no leader.
+fn warn_of_offline(seen: &Observation, is_leaving: impl Fn(i32) -> bool) {
+    let offline = seen.partitions.iter().filter(|(_, one)| one.leader_id < 0);
+    let stuck = offline.filter(|(_, one)| one.replica_nodes.iter().any(|id| is_leaving(*id)));
+    let names = Vec::from_iter(stuck.map(|((topic, index), _)| format!("{topic}-{index}")));
+    if !names.is_empty() {
+        warn(&format!("the plan cannot drain these offline partitions: {}", some_of(names.iter())));
+    }
+}
+
 /// The assignments that balance these topics, or all, over the brokers in `ids`.
 pub(crate) async fn plan_for_brokers(
     cluster: &mut Cluster,
@@ -127,6 +146,9 @@ pub(crate) async fn plan_for_brokers(
             "broker {id} is cordoned; leave it out of --brokers, or unset its cordoned.log.dirs"
         ));
     }
+    if topics.is_empty() {
+        check_visible(&Evidence::gather(cluster).await?, |id| !ids.contains(&id))?;
+    }
     let mut model = seen
         .model(&history, |id| if ids.contains(&id) { Role::Open } else { seen.leaving_role(id) });
     // Naming a topic is asking for it.
@@ -137,6 +159,7 @@ pub(crate) async fn plan_for_brokers(
     if let Some(no_room) = plan.shortfalls.iter().find(|one| matches!(one, Shortfall::NoRoom(_))) {
         return Err(report.describe(no_room));
     }
+    warn_of_offline(&seen, |id| !ids.contains(&id));
     report.warnings().iter().for_each(|warning| warn(warning));
     print_note(&report.summary(!seen.disks.is_empty()));
     Ok(Move::of(&seen, &model, &plan).iter().map(Move::assignment).collect())
@@ -201,6 +224,12 @@ pub(crate) async fn run(
         }
         let in_progress = seen.active_moves().count();
         if !args.execute {
+            let evidence = Evidence::gather(cluster).await?;
+            check_visible(&evidence, |id| args.without.contains(&id) || seen.is_cordoned(id))?;
+            warn_of_offline(&seen, |id| args.without.contains(&id));
+            if plan.changes.is_empty() && in_progress == 0 && !args.without.is_empty() {
+                evidence.check_drained(&args.without)?;
+            }
             say(
                 format,
                 &match in_progress {
@@ -299,23 +328,17 @@ async fn conclude(
     has_moved: bool,
     format: Format,
 ) -> Result<(), String> {
-    let (partitions, mut elected) = (all_partitions(cluster, Vec::new()).await?, Ok(()));
+    let (evidence, mut elected) = (Evidence::gather(cluster).await?, Ok(()));
     if has_moved {
-        let count = elections::elect_preferred(cluster, &partitions, |_| true).await;
+        let count = elections::elect_preferred(cluster, &evidence.partitions, |_| true).await;
         elected = count.map(|count| say(format, &format!("{count} partitions have a new leader")));
     }
-    let mut counts: BTreeMap<i32, usize> = BTreeMap::new();
-    for id in partitions.values().flat_map(|one| &one.replica_nodes) {
-        *counts.entry(*id).or_default() += 1;
-    }
+    check_visible(&evidence, |id| args.without.contains(&id) || seen.is_cordoned(id))?;
     for broker in seen.brokers.iter().map(|one| one.broker_id) {
-        say(format, &format!("broker {broker}: {} replicas", counts.get(&broker).unwrap_or(&0)));
+        say(format, &format!("broker {broker}: {} replicas", evidence.replicas_on(broker)));
     }
-    if let Some((id, left)) = counts.iter().find(|(id, _)| args.without.contains(id)) {
-        return Err(format!(
-            "broker {id} still has {left} replicas and cannot be removed; they are offline, have no \
-             room elsewhere, or belong to reassignments that `weir cluster reassign verify` lists"
-        ));
+    if !args.without.is_empty() {
+        evidence.check_drained(&args.without)?;
     }
     let voters = quorum(cluster).await?.map_or(Vec::new(), |quorum| quorum.current_voters);
     for id in args.without.iter().filter(|id| voters.iter().any(|one| one.replica_id == **id)) {

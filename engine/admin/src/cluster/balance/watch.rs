@@ -10,6 +10,7 @@ use super::observation::Observation;
 use super::partition_move::Move;
 use super::report::{Report, some_of};
 use super::throttles::Throttles;
+use crate::cluster::evidence::{Evidence, sentences};
 use crate::cluster::known::{out_of_sync_replicas, under_min_isr};
 use crate::cluster::{elections, reassignments};
 use crate::failures;
@@ -62,12 +63,16 @@ impl Log {
     }
 
     fn failure(&mut self, why: &str) {
-        self.condition(format!("paused: {}", failures::split(why).collect::<Vec<_>>().join("; ")));
+        self.condition(format!("paused: {}", on_one_line(why)));
     }
 
     fn end_round(&mut self) {
         self.previous = std::mem::take(&mut self.current);
     }
+}
+
+fn on_one_line(why: &str) -> String {
+    failures::split(why).collect::<Vec<_>>().join("; ")
 }
 
 /// How soon the next round follows.
@@ -163,7 +168,9 @@ impl Watcher<'_> {
         if let Some(offline) =
             names(seen.partitions.iter().filter(|(_, one)| one.leader_id < 0).map(|(id, _)| id))
         {
-            return Err(format!("these partitions are offline: {offline}"));
+            let mut causes = vec![format!("these partitions are offline: {offline}")];
+            causes.extend(sentences(Evidence::gather(cluster).await?.faults(None)));
+            return Err(causes.join("; "));
         }
         if let Some(few) = names(under_min_isr(cluster, &settled(&seen)).await?.iter()) {
             return Err(format!(
@@ -296,7 +303,11 @@ impl Watcher<'_> {
                 .iter()
                 .filter(|one| one.role == Role::Draining && used[&one.id].replicas == 0)
             {
-                self.log.condition(format!("broker {} is drained, and may be stopped", one.id));
+                let verdict = match Evidence::gather(cluster).await?.check_drained(&[one.id]) {
+                    Ok(()) => "is drained, and may be stopped".to_owned(),
+                    Err(why) => format!("must keep running: {}", on_one_line(&why)),
+                };
+                self.log.condition(format!("broker {} {verdict}", one.id));
             }
             self.log.condition(waiting.unwrap_or_else(|| "no partition needs to move".to_owned()));
             return Ok(Pace::Idle);

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use wire::WireError;
 use wire::messages::{
     CorruptOffsets, DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
-    DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
+    DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic, HiddenTopic,
 };
 
 pub(crate) async fn handle(
@@ -69,6 +69,18 @@ pub(crate) async fn handle(
     let mut response = DescribeLogDirsResponse { results, ..Default::default() };
     if body.with_health {
         add_health(held, &image, &mut response).await;
+        // The permission for this API already reveals the names of all topics.
+        let (authorizer, mut slice) = (held.authorizer(request), runtime::Slice::begin());
+        for topic in image.by_name.values().take_while(|_| authorizer.is_enforcing()) {
+            if !authorizer.may_describe_topic(&topic.name) {
+                let replicas = topic.partitions.iter().flat_map(|one| one.replicas.iter());
+                let brokers = Vec::from_iter(BTreeSet::from_iter(replicas.map(|id| id.0)));
+                size.add(topic.name.len() + 4 * brokers.len()).await?;
+                response.hidden.push(HiddenTopic { name: topic.name.to_string(), brokers });
+            }
+            slice.yield_if_over().await;
+        }
+        response.reports_hidden = true;
     }
     Ok(response)
 }

@@ -10,10 +10,7 @@ use storage::directory::quarantine::doubtful_bytes;
 pub(super) fn put(node: &Node, out: &mut String) {
     put_header(out, "weir_directory_offline");
     for path in &node.config.data_dirs {
-        // A log directory that failed at startup is missing from `node.dirs`.
-        let opened = node.dirs.iter().find(|dir| dir.path == *path);
-        let is_offline = opened.is_none_or(|dir| dir.health.is_offline());
-        put_sample(out, "weir_directory_offline", path, u8::from(is_offline));
+        put_sample(out, "weir_directory_offline", path, u8::from(node.is_offline(path)));
     }
     let mut put_each = |name, value: &dyn Fn(&SharedDir) -> u64| {
         put_header(out, name);

@@ -162,6 +162,14 @@ impl Status {
     pub(super) fn check_in_sync(&self) -> Result<(), String> {
         self.check_ready()?;
         let member = self.broker.get().filter(|node| node.is_in_cluster());
+        let offline =
+            |node: &Node| node.config.data_dirs.iter().find(|dir| node.is_offline(dir)).cloned();
+        if let Some(dir) = member.and_then(|node| offline(node)) {
+            return Err(format!(
+                "The log directory {} is offline; replace it, or remove it from log.dirs.",
+                dir.display()
+            ));
+        }
         if let Some(behind) = member.and_then(|node| node.cluster.catching_up()) {
             return Err(format!(
                 "The broker is catching up: {behind} replicas are outside the ISR."
