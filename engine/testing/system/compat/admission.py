@@ -1,4 +1,4 @@
-"""Gives the same certificate chains and tokens to Weir and Apache Kafka: `admission.py WEIR JARS`.
+"""Gives the same chains, CRLs, host names and tokens to Weir and Kafka: `admission.py WEIR JARS`.
 
 The test fails if the brokers differ in who is admitted or under which name, unless
 admission_differences.toml lists the difference. Each client describes a topic of its own. Weir
@@ -14,18 +14,23 @@ import struct
 import subprocess
 import sys
 import tempfile
+import threading
 import tomllib
 from contextlib import contextmanager
 from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from admission_chains import Chains
+from admission_crls import RevocableChains
+from admission_hosts import host_differences
 from admission_tokens import AUDIENCE, ISSUER, Tokens
 from oauth import PACKAGE, until
 from ports import free_port
 
 METADATA, SASL_HANDSHAKE, API_VERSIONS, CREATE_ACLS, SASL_AUTHENTICATE = 3, 17, 18, 30, 36
 UNKNOWN_TOPIC, TOPIC_AUTHORIZATION_FAILED = 3, 29
+USUAL_TOKEN = "token typ='JWT'"
 LISTENERS = ["TLS", "MAPPED", "SSO", "ADMIN", "CONTROLLER"]
 SERVER = """\
 process.roles=broker,controller
@@ -156,10 +161,10 @@ def clients_of(chains, tokens):
     return clients
 
 
-def principals_in_weir(start, weir, audit_log, cases):
+def principals_in_weir(start, weir, audit_log, cases, more):
     """The principal of each topic whose client Weir admits."""
     flags = ["--weir.shards=1", "--weir.tail.shared=none", f"--weir.audit.log.file={audit_log}"]
-    with start("Weir", lambda file: [weir, "serve", "--config", file, *flags]) as ports:
+    with start("Weir", lambda file: [weir, "serve", "--config", file, *flags, *more]) as ports:
         codes = {topic: describe(client, ports, topic) for topic, (_, client) in cases.items()}
         assert set(codes.values()) == {None, TOPIC_AUTHORIZATION_FAILED}, set(codes.values())
 
@@ -180,7 +185,7 @@ def differences_in_kafka(start, java, cases, principals):
 
     with start("Kafka", kafka) as ports:
         allow(ports, principals | {"last": "User:app"})
-        usual = next(client for name, client in cases.values() if name == "token typ='JWT'")
+        usual = next(client for name, client in cases.values() if name == USUAL_TOKEN)
         until("Kafka has the ACLs", lambda: describe(usual, ports, "last") == UNKNOWN_TOPIC)
         for topic, (name, client) in cases.items():
             code = describe(client, ports, topic)
@@ -207,19 +212,41 @@ def check(differences):
         sys.exit("\n".join(problems))
 
 
+def broker_differences(chains, tokens, weir, java, flags=()):
+    clients = clients_of(chains, tokens).items()
+    cases = {f"case-{number}": case for number, case in enumerate(clients)}
+    start = partial(broker, chains.home, chains=chains, tokens=tokens)
+    principals = principals_in_weir(start, weir, chains.home / "audit.log", cases, flags)
+    differences = list(differences_in_kafka(start, java, cases, principals))
+    print(f"    {len(chains.files)} chains and {len(tokens.tokens)} tokens in {len(cases)} cases:")
+    print(f"    Weir admits {len(principals)}, and Kafka differs in {len(differences)}")
+    return differences
+
+
+class QuietFiles(SimpleHTTPRequestHandler):
+    def log_message(self, *_):
+        pass
+
+
+def crl_differences(home, tokens, weir, java):
+    home.mkdir()
+    server = ThreadingHTTPServer(("127.0.0.1", 0), partial(QuietFiles, directory=home))
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    chains = RevocableChains(home, f"http://127.0.0.1:{server.server_port}")
+    java = [*java, "-Dcom.sun.net.ssl.checkRevocation=true", "-Dcom.sun.security.enableCRLDP=true"]
+    return broker_differences(chains, tokens, weir, java, [f"--ssl.crl.location={chains.crls}"])
+
+
 def main(weir, jars):
     with tempfile.TemporaryDirectory(prefix="weir-admission-") as directory:
         home = Path(directory)
         chains, tokens = Chains(home), Tokens(home)
-        clients = clients_of(chains, tokens).items()
-        cases = {f"case-{number}": case for number, case in enumerate(clients)}
-        start = partial(broker, home, chains=chains, tokens=tokens)
-        principals = principals_in_weir(start, weir, home / "audit.log", cases)
         allowed = f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=file:{tokens.key_set}"
         java = ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", allowed, "-cp", f"{jars}/*"]
-        differences = list(differences_in_kafka(start, java, cases, principals))
-    print(f"    {len(chains.files)} chains and {len(tokens.tokens)} tokens in {len(cases)} cases:")
-    print(f"    Weir admits {len(principals)}, and Kafka differs in {len(differences)}")
+        differences = broker_differences(chains, tokens, weir, java)
+        tokens.tokens = {USUAL_TOKEN: tokens.tokens[USUAL_TOKEN]}
+        differences += crl_differences(home / "crls", tokens, weir, java)
+        differences += host_differences(chains, weir, java)
     check(differences)
 
 

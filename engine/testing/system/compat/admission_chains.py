@@ -74,6 +74,20 @@ def name_constraints():
     for name, one in leaves[:2]:
         yield f"names of the anchor {name}", [ca("constrained root", constraint), one]
         yield f"names two above {name}", [ROOT, ca("upper", constraint), ca("The Issuer"), one]
+    yield from unusual_names()
+
+
+def unusual_names():
+    upn = "otherName:1.3.6.1.4.1.311.20.2.3;UTF8:"
+    root = ca("root of users", f"nameConstraints=critical,permitted;{upn}@team.example")
+    for user in ["a@team.example", "a@evilteam.example"]:
+        yield f"names of the anchor {user}", [root, leaf(f"subjectAltName={upn}{user}")]
+    issuer = ca("issuer", "nameConstraints=critical,excluded;dirName:corp")
+    for value in ["Corp\t", "\tCorp", "Co\trp", "\uff23orp"]:
+        yield f"names excluded {value!a}", [ROOT, issuer, leaf(subject=f"/O={value}/CN=a")]
+    issuer = ca("issuer", "nameConstraints=critical,permitted;DNS:team.example")
+    yield "names two CNs in one part", [ROOT, issuer, leaf(subject="/CN=a.test+CN=a.team.example")]
+    yield "names empty subject", [ROOT, leaf("subjectAltName=DNS:a.test", subject="/")]
 
 
 def policies():
@@ -152,6 +166,15 @@ class Chains:
     def __init__(self, home):
         self.home, self.numbers, self.made, self.anchors = home, count(1), {}, set()
         self.files = {}
+        self.add_cases()
+        server = leaf("subjectAltName=IP:127.0.0.1", subject="/CN=broker")
+        certificate, key = self.issue((ROOT, server))
+        self.keystore = home / "broker.pem"
+        self.keystore.write_text(key.read_text() + certificate.read_text())
+        self.truststore = home / "truststore.pem"
+        self.truststore.write_text("".join(one.read_text() for one in sorted(self.anchors)))
+
+    def add_cases(self):
         for dimension in [usages, name_constraints, policies, structure, algorithms, subjects]:
             for name, specs in dimension():
                 self.add(name, specs)
@@ -163,12 +186,6 @@ class Chains:
         for name, one in [("leaf", leaf()), ("for servers", leaf("extendedKeyUsage=serverAuth"))]:
             self.add(f"pinned {name}", [replace(one, subject=f"/CN=pinned {name}")])
         self.add("pinned expired", [leaf(subject="/CN=pinned expired", options="-days -1")])
-        server = leaf("subjectAltName=IP:127.0.0.1", subject="/CN=broker")
-        certificate, key = self.issue((ROOT, server))
-        self.keystore = home / "broker.pem"
-        self.keystore.write_text(key.read_text() + certificate.read_text())
-        self.truststore = home / "truststore.pem"
-        self.truststore.write_text("".join(one.read_text() for one in sorted(self.anchors)))
 
     def openssl(self, *args):
         done = subprocess.run(["openssl", *map(str, args)], capture_output=True, check=False)
