@@ -125,9 +125,15 @@ impl Schema {
         let Type::Record(all) = &self.0 else { unreachable!("`parse` builds a record") };
         let root = &all.fields.last().expect("the schema is the last field").schema;
         let mut output = Output::default();
-        // Confluent's serializer writes a schema of only bytes without their length.
-        if matches!(root, Type::Bytes) {
-            return output.serialize(&STANDARD.encode(payload)).map(|()| output.finish());
+        // Confluent's serializers omit the length of top-level bytes, also with a logical type.
+        match root {
+            Type::Bytes => {
+                return output.serialize(&STANDARD.encode(payload)).map(|()| output.finish());
+            }
+            Type::Decimal(of) if root.name().is_none() => {
+                return decimal(&Decimal::new(payload).map_err(describe)?, of.scale);
+            }
+            _ => {}
         }
         let names = || {
             ResolvedSchema::new(&self.0).map_err(|error| format!("the schema is invalid: {error}"))
@@ -214,7 +220,9 @@ fn decimal(value: &Decimal, scale: usize) -> Result<String, String> {
     let is_short =
         Vec::try_from(value).is_ok_and(|bytes: Vec<u8>| bytes.len() <= DECIMAL_BYTES_MAX);
     if !is_short || scale > DECIMAL_SCALE_MAX {
-        return Err("a decimal has too many digits".to_owned());
+        return Err(format!(
+            "a decimal exceeds {DECIMAL_BYTES_MAX} bytes or a scale of {DECIMAL_SCALE_MAX}"
+        ));
     }
     Ok(BigDecimal::new(value.clone().into(), scale as i64).to_plain_string())
 }

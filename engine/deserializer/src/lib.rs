@@ -9,6 +9,8 @@
 mod avro;
 mod json;
 mod protobuf;
+mod protobuf_built_in;
+mod protobuf_reserved;
 mod registry;
 mod schema;
 mod source;

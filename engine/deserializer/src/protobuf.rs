@@ -3,6 +3,7 @@
 
 use crate::json::Output;
 use crate::source::Source;
+use crate::{protobuf_built_in, protobuf_reserved};
 use prost_reflect::prost::encoding::decode_varint;
 use prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, FileDescriptorProto, UninterpretedOption,
@@ -15,26 +16,6 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 const ROOT: &str = "weir-root.proto";
-/// The messages that Kafka Connect's converter uses. A registry knows them without a reference.
-const IMPLIED: [(&str, &str); 4] = [
-    (
-        "confluent/type/decimal.proto",
-        "package confluent.type; message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",
-    ),
-    (
-        "google/type/date.proto",
-        "package google.type; message Date { int32 year = 1; int32 month = 2; int32 day = 3; }",
-    ),
-    (
-        "google/type/timeofday.proto",
-        "package google.type; message TimeOfDay { int32 hours = 1; int32 minutes = 2; int32 seconds = 3; int32 nanos = 4; }",
-    ),
-    (
-        "google/type/money.proto",
-        "package google.type; message Money { string currency_code = 1; int64 units = 2; int32 nanos = 3; }",
-    ),
-];
-
 /// The well-known types whose standard JSON cannot express every value, such as an `Any` of a type
 /// outside the schema.
 const PARTIAL: [&str; 4] = ["Any", "Duration", "FieldMask", "Timestamp"];
@@ -54,9 +35,10 @@ impl FileResolver for Files {
             return Ok(file);
         }
         // An import that supplies only options can be empty. A missing type fails where it is used.
-        let implied = IMPLIED.iter().find(|(path, _)| *path == name).map_or("", |(_, text)| text);
-        let text =
-            self.0.get(name).cloned().unwrap_or_else(|| format!("syntax = 'proto3'; {implied}"));
+        let text = match self.0.get(name) {
+            Some(text) => protobuf_reserved::remove(text),
+            None => protobuf_built_in::text(name).unwrap_or_default(),
+        };
         let mut file = FileDescriptorProto::from(File::from_source(name, &text)?);
         (file.options, file.service, file.extension) = (None, Vec::new(), Vec::new());
         file.message_type.iter_mut().for_each(simplify_message);

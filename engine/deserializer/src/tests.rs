@@ -154,3 +154,46 @@ fn decode_unbounded_data() {
     let wrap = |inner: Vec<u8>, _| field(2, &[field(1, b"a/M"), field(2, &inner)].concat());
     assert_fails(decode(&(0..1000).fold(Vec::new(), wrap)), "nested");
 }
+
+#[test]
+fn avro_reads_top_level_bytes_without_a_length_whatever_their_logical_type() {
+    let decimal = r#""logicalType":"decimal","precision":4,"scale":2"#;
+    let bytes = format!(r#"{{"type":"bytes",{decimal}}}"#);
+    let fixed = format!(r#"{{"type":"fixed","name":"F","size":2,{decimal}}}"#);
+    for (schema, payload, json) in [
+        (&*bytes, &b"\x02\x05"[..], "5.17"),
+        (&bytes, b"\xfb\x2e", "-12.34"),
+        (&bytes, b"\0", "0.00"),
+        (&fixed, b"\x02\x05", "5.17"),
+        (&format!("[{bytes}]"), b"\0\x02\x05", "0.05"),
+        (r#"{"type":"bytes","logicalType":"big-decimal"}"#, b"\x02\x05", r#""AgU=""#),
+    ] {
+        assert_eq!(decode("AVRO", schema, payload).unwrap(), json, "{schema}");
+    }
+    assert_fails(decode("AVRO", &bytes, &[1; 257]), "exceeds 256 bytes");
+}
+
+#[test]
+fn protobuf_knows_every_built_in_type_without_a_reference() {
+    let google = "CalendarPeriod Color Date DateTime DayOfWeek Decimal Expr Fraction Interval LatLng \
+        LocalizedText Money Month PhoneNumber PostalAddress Quaternion TimeOfDay TimeZone";
+    let google = google.split(' ').map(|name| format!("google.type.{name}"));
+    let confluent =
+        ["Meta", "type.Decimal", "type.Variant"].map(|name| format!("confluent.{name}"));
+    let field = |(name, number)| format!("optional {name} f{number} = {number};");
+    let fields: String = google.chain(confluent).zip(1..).map(field).collect();
+    let imports =
+        crate::protobuf_built_in::FILES.map(|(path, _)| format!("import '{path}.proto';"));
+    let text = format!("syntax = 'proto3'; {} message M {{ {fields} }}", imports.concat());
+    let json = decode("PROTOBUF", &text, b"\0\x28\x02\x52\0").unwrap();
+    assert_eq!(json, r#"{"f5":"TUESDAY","f10":{"latitude":0.0,"longitude":0.0}}"#);
+}
+
+#[test]
+fn protobuf_ignores_reserved_statements_but_not_other_uses_of_the_word() {
+    let text = r#"syntax = "proto3"; // It's reserved 1
+        message M { reserved /* ; */ 30 to 40, "old;"; /* reserved 2 */ E reserved = 1;
+            string s = 2 [json_name = "\" reserved 3"]; }
+        enum E { reserved "é", -1; reserved -5, "B"; A = 0; }"#;
+    assert_eq!(decode("PROTOBUF", text, b"\0").unwrap(), r#"{"reserved":"A","s":""}"#);
+}
