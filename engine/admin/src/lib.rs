@@ -36,6 +36,7 @@ pub mod view;
 
 pub use cluster::health::check_health;
 pub use connection::Where;
+pub use deserializer::{WORKER_ARGUMENT, run_worker};
 pub use failures::failed;
 
 use crate::view::Format;

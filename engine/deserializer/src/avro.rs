@@ -3,7 +3,8 @@
 //! A union becomes its value, bytes become base64, and a decimal becomes an exact number. Other
 //! logical types keep the number or string that stores them.
 
-use crate::json::{self, DEPTH_MAX, Output};
+use crate::branches::{Branches, Step};
+use crate::json::{self, DEPTH_MAX, Document, Output};
 use crate::source::Source;
 use apache_avro::error::Details;
 use apache_avro::reader::datum::GenericDatumReader;
@@ -23,9 +24,13 @@ const KEYS: &str = "type name namespace fields items values symbols size precisi
 const DECIMAL_BYTES_MAX: usize = 256;
 const DECIMAL_SCALE_MAX: usize = 1000;
 
-/// A record whose fields are the references and then the schema itself, so that one pass defines
-/// every name.
-pub(crate) struct Schema(Type);
+/// A schema with its names resolved, so that the cost of a record does not follow the schema's size.
+/// The types are never freed, because a worker keeps its schemas until it exits.
+pub(crate) struct Schema {
+    root: &'static Type,
+    names: ResolvedSchema<'static>,
+    reader: GenericDatumReader<'static>,
+}
 
 /// Accepts every name. Producers such as Debezium use names that the specification forbids.
 struct AnyName;
@@ -117,50 +122,58 @@ impl Schema {
             simplify(&mut schema, "", &mut defined);
             fields.push(json!({ "name": format!("schema{}", fields.len()), "type": schema }));
         }
+        // The references and the schema are the fields of one record, which defines every name.
         let all = Type::parse(json!({ "type": "record", "name": "all-schemas", "fields": fields }));
-        all.map(Self).map_err(|error| format!("the schema is invalid: {error}"))
+        let invalid = |error| format!("the schema is invalid: {error}");
+        let all: &Type = Box::leak(Box::new(all.map_err(invalid)?));
+        let Type::Record(record) = all else { unreachable!("the parsed schema is a record") };
+        let root = &record.fields.last().expect("the schema is the last field").schema;
+        let names = || ResolvedSchema::new(all).map_err(invalid);
+        let reader = GenericDatumReader::builder(root).resolved_writer_schemata(names()?).build();
+        Ok(Self { root, names: names()?, reader: reader.map_err(invalid)? })
     }
 
-    pub(crate) fn decode(&self, mut payload: &[u8]) -> Result<String, String> {
-        let Type::Record(all) = &self.0 else { unreachable!("`parse` builds a record") };
-        let root = &all.fields.last().expect("the schema is the last field").schema;
-        let mut output = Output::default();
-        // Confluent's serializers omit the length of top-level bytes, also with a logical type.
-        match root {
-            Type::Bytes => {
-                return output.serialize(&STANDARD.encode(payload)).map(|()| output.finish());
+    pub(crate) fn decode(&self, payload: &[u8]) -> Result<Document, String> {
+        let value = self.read(payload)?;
+        let (output, branches) = Default::default();
+        let mut printer = Printer { schema: self, output, branches };
+        printer.put(&value, self.root)?;
+        Ok(Document { json: printer.output.finish(), branches: printer.branches.finish() })
+    }
+
+    fn read(&self, mut payload: &[u8]) -> Result<Value, String> {
+        match self.root {
+            // Confluent's serializers omit the length of top-level bytes, also with a logical type.
+            Type::Bytes => Ok(Value::Bytes(payload.to_vec())),
+            Type::Decimal(_) if self.root.name().is_none() => {
+                Decimal::new(payload).map(Value::Decimal).map_err(describe)
             }
-            Type::Decimal(of) if root.name().is_none() => {
-                return decimal(&Decimal::new(payload).map_err(describe)?, of.scale);
-            }
-            _ => {}
+            _ => match self.reader.read_value(&mut payload).map_err(describe)? {
+                value if payload.is_empty() => Ok(value),
+                _ => Err(format!("{} bytes follow the Avro data", payload.len())),
+            },
         }
-        let names = || {
-            ResolvedSchema::new(&self.0).map_err(|error| format!("the schema is invalid: {error}"))
-        };
-        let reader = GenericDatumReader::builder(root).resolved_writer_schemata(names()?).build();
-        let value = reader.and_then(|reader| reader.read_value(&mut payload)).map_err(describe)?;
-        if !payload.is_empty() {
-            return Err(format!("{} bytes follow the Avro data", payload.len()));
+    }
+
+    /// The definition of a type that is given by its name, and otherwise the type itself.
+    fn resolve<'a>(&self, of: &'a Type) -> &'a Type {
+        match of {
+            Type::Ref { name } => self.names.get_names().get(name).copied().unwrap_or(of),
+            _ => of,
         }
-        Printer { names: names()?, output: &mut output }.put(&value, root)?;
-        Ok(output.finish())
     }
 }
 
-/// Walks a value beside its type, which has the scale of each decimal.
+/// Walks a value beside its type, which has the scale of each decimal and the name of each branch.
 struct Printer<'a> {
-    names: ResolvedSchema<'a>,
-    output: &'a mut Output,
+    schema: &'a Schema,
+    output: Output,
+    branches: Branches<'a>,
 }
 
 impl<'a> Printer<'a> {
-    fn put(&mut self, value: &Value, of: &'a Type) -> Result<(), String> {
-        match (value, of) {
-            (_, Type::Ref { name }) => {
-                let named = self.names.get_names().get(name).copied();
-                self.put(value, named.ok_or_else(|| format!("the type {name} is not defined"))?)
-            }
+    fn put(&mut self, value: &'a Value, of: &'a Type) -> Result<(), String> {
+        match (value, self.schema.resolve(of)) {
             (Value::Null, _) => self.output.put("null"),
             (Value::Boolean(value), _) => self.output.serialize(value),
             (Value::Int(value), _) => self.output.serialize(value),
@@ -174,10 +187,12 @@ impl<'a> Printer<'a> {
             (Value::Decimal(value), Type::Decimal(of)) => {
                 self.output.put(&decimal(value, of.scale)?)
             }
-            (Value::Union(index, value), Type::Union(of)) => self.put(
-                value,
-                of.variants().get(*index as usize).ok_or("a union has no such branch")?,
-            ),
+            (Value::Union(index, value), Type::Union(of)) => {
+                let chosen = of.variants().get(*index as usize);
+                let chosen = self.schema.resolve(chosen.ok_or("a union has no such branch")?);
+                self.branches.add(chosen, of.variants().iter().map(|one| self.schema.resolve(one)));
+                self.put(value, chosen)
+            }
             (Value::Array(items), Type::Array(of)) => {
                 self.put_all(["[", "]"], items.iter().map(|item| (None, item, &*of.items)))
             }
@@ -198,10 +213,10 @@ impl<'a> Printer<'a> {
         }
     }
 
-    fn put_all<'v>(
+    fn put_all(
         &mut self,
         [open, close]: [&str; 2],
-        items: impl Iterator<Item = (Option<&'v String>, &'v Value, &'a Type)>,
+        items: impl Iterator<Item = (Option<&'a String>, &'a Value, &'a Type)>,
     ) -> Result<(), String> {
         self.output.put(open)?;
         for (index, (name, value, of)) in items.enumerate() {
@@ -210,7 +225,9 @@ impl<'a> Printer<'a> {
                 self.output.serialize(name)?;
                 self.output.put(":")?;
             }
+            self.branches.path.push(name.map_or(Step::Index(index), |name| Step::Field(name)));
             self.put(value, of)?;
+            self.branches.path.pop();
         }
         self.output.put(close)
     }

@@ -1,5 +1,6 @@
 //! Writes JSON within limits on its size and depth.
 
+use model::text::is_unprintable;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use std::io::{self, Write};
@@ -8,6 +9,31 @@ use std::io::{self, Write};
 pub(crate) const DEPTH_MAX: usize = 64;
 /// Field names repeat for every element of an array, so JSON can be far larger than its input.
 const BYTES_MAX: usize = 16 << 20;
+
+/// Decoded data. The fields are those of `Decoded`.
+pub(crate) struct Document {
+    pub(crate) json: String,
+    pub(crate) branches: Option<String>,
+}
+
+impl From<String> for Document {
+    fn from(json: String) -> Self {
+        Self { json, branches: None }
+    }
+}
+
+fn too_large() -> String {
+    format!("the JSON exceeds {} MiB", BYTES_MAX >> 20)
+}
+
+/// Applies the limit to JSON as `weir consume` prints it, with unprintable characters escaped.
+pub(crate) fn check_escaped_size(json: &str) -> Result<(), String> {
+    const ESCAPE_BYTES: usize = r"\u0000".len();
+    let size = |one| if is_unprintable(one) { ESCAPE_BYTES } else { one.len_utf8() };
+    let fits = json.len() * ESCAPE_BYTES <= BYTES_MAX
+        || json.chars().map(size).sum::<usize>() <= BYTES_MAX;
+    if fits { Ok(()) } else { Err(too_large()) }
+}
 
 /// Follows the nesting of JSON text, byte by byte.
 #[derive(Default)]
@@ -51,7 +77,7 @@ pub(crate) struct Output {
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.bytes.len() + bytes.len() > BYTES_MAX {
-            return Err(io::Error::other(format!("the JSON exceeds {} MiB", BYTES_MAX >> 20)));
+            return Err(io::Error::other(too_large()));
         }
         for &byte in bytes {
             self.nesting.advance(byte);

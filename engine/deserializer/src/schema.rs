@@ -1,6 +1,6 @@
 //! A schema of any of the registry's three types, ready to decode data.
 
-use crate::json::{self, DEPTH_MAX};
+use crate::json::{self, DEPTH_MAX, Document};
 use crate::source::Source;
 use crate::{avro, protobuf};
 
@@ -9,6 +9,16 @@ pub(crate) enum Schema {
     Protobuf(protobuf::Schema),
     /// The data is JSON, which needs no schema to be read and is not validated.
     Json,
+}
+
+/// The name that the output has for a `schemaType` of the registry.
+pub(crate) fn format(kind: &str) -> Result<&'static str, String> {
+    match kind {
+        "AVRO" => Ok("avro"),
+        "PROTOBUF" => Ok("protobuf"),
+        "JSON" => Ok("json-schema"),
+        _ => Err(format!("the schema type {kind:?} is not AVRO, PROTOBUF or JSON")),
+    }
 }
 
 impl Schema {
@@ -21,24 +31,16 @@ impl Schema {
         match kind {
             "AVRO" => avro::Schema::parse(text, references).map(Box::new).map(Self::Avro),
             "PROTOBUF" => protobuf::Schema::parse(text, references).map(Self::Protobuf),
-            "JSON" => Ok(Self::Json),
-            _ => Err(format!("the schema type {kind:?} is not AVRO, PROTOBUF or JSON")),
+            _ => format(kind).map(|_| Self::Json),
         }
     }
 
-    pub(crate) fn format(&self) -> &'static str {
-        match self {
-            Self::Avro(_) => "avro",
-            Self::Protobuf(_) => "protobuf",
-            Self::Json => "json-schema",
-        }
-    }
-
-    pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, String> {
-        match self {
-            Self::Avro(schema) => schema.decode(payload),
-            Self::Protobuf(schema) => schema.decode(payload),
-            Self::Json => json::compact(payload),
-        }
+    pub(crate) fn decode(&self, payload: &[u8]) -> Result<Document, String> {
+        let document = match self {
+            Self::Avro(schema) => schema.decode(payload)?,
+            Self::Protobuf(schema) => schema.decode(payload)?.into(),
+            Self::Json => json::compact(payload)?.into(),
+        };
+        json::check_escaped_size(&document.json).map(|()| document)
     }
 }

@@ -5,7 +5,7 @@ use crate::source::Source;
 use crate::{Deserializer, guess_integer, split_schema_id};
 
 fn decode(kind: &str, text: &str, payload: &[u8]) -> Result<String, String> {
-    Schema::parse(kind, text, &[])?.decode(payload)
+    Schema::parse(kind, text, &[])?.decode(payload).map(|document| document.json)
 }
 
 fn source(name: &str, text: &str) -> Source {
@@ -13,8 +13,8 @@ fn source(name: &str, text: &str) -> Source {
 }
 
 #[track_caller]
-fn assert_fails(result: Result<String, String>, cause: &str) {
-    let why = result.map(|json| json.len()).unwrap_err();
+fn assert_fails<T>(result: Result<T, String>, cause: &str) {
+    let why = result.map(drop).unwrap_err();
     assert!(why.contains(cause), "{why:.500}");
 }
 
@@ -56,7 +56,7 @@ fn avro_keeps_field_order_unwraps_unions_and_scales_decimals_across_references()
     let schema = Schema::parse("AVRO", order, &[source("a.Money", money)]).unwrap();
     let payload = b"\x00\x04\n \x02x\x04\xfb\x2e\x02\x02k\x02\xff\x00";
     let expected = r#"{"z":"\n ","id":"x","total":{"amount":-12.34},"tags":{"k":"/w=="}}"#;
-    assert_eq!(schema.decode(payload).unwrap(), expected);
+    assert_eq!(schema.decode(payload).unwrap().json, expected);
     assert_fails(schema.decode(&payload[..5]), "not valid Avro");
     assert_fails(schema.decode(&[payload, &b"x"[..]].concat()), "1 bytes follow");
 }
@@ -69,10 +69,10 @@ fn protobuf_selects_the_message_by_its_indexes_and_ignores_custom_options() {
         message Second { message Inner { Name name = 1; google.protobuf.Timestamp at = 2; google.type.Date day = 3; } }"#;
     let common = source("common.proto", "syntax = 'proto3'; message Name { string text = 1; }");
     let schema = Schema::parse("PROTOBUF", text, &[common]).unwrap();
-    assert_eq!(schema.decode(b"\x00\x08\x07").unwrap(), r#"{"order_id":7,"paid":false}"#);
+    assert_eq!(schema.decode(b"\x00\x08\x07").unwrap().json, r#"{"order_id":7,"paid":false}"#);
     let inner = [&b"\x04\x02\x00"[..], &field(1, &field(1, b"a")), &field(2, b"\x08\x01")].concat();
     let expected = r#"{"name":{"text":"a"},"at":"1970-01-01T00:00:01Z"}"#;
-    assert_eq!(schema.decode(&inner).unwrap(), expected);
+    assert_eq!(schema.decode(&inner).unwrap().json, expected);
     assert_fails(schema.decode(b"\x02\x08"), "no message");
     assert_fails(schema.decode(b"\x00\x08"), "not valid Protobuf");
 }
@@ -88,7 +88,7 @@ fn avro_accepts_the_names_and_repeated_definitions_that_registries_accept() {
     };
     let references = [source("a", &holder("A")), source("b", &holder("B"))];
     let schema = Schema::parse("AVRO", r#"["db-1.A","db-1.B"]"#, &references).unwrap();
-    assert_eq!(schema.decode(b"\x02\x0e").unwrap(), r#"{"c":{"größe":7}}"#);
+    assert_eq!(schema.decode(b"\x02\x0e").unwrap().json, r#"{"c":{"größe":7}}"#);
 }
 
 #[test]
@@ -196,4 +196,29 @@ fn protobuf_ignores_reserved_statements_but_not_other_uses_of_the_word() {
             string s = 2 [json_name = "\" reserved 3"]; }
         enum E { reserved "é", -1; reserved -5, "B"; A = 0; }"#;
     assert_eq!(decode("PROTOBUF", text, b"\0").unwrap(), r#"{"reserved":"A","s":""}"#);
+}
+
+#[test]
+fn avro_names_the_branch_of_a_union_only_if_its_value_is_ambiguous() {
+    let text = r#"{"type":"record","name":"a.Event","fields":[
+        {"name":"first","type":["null",{"type":"record","name":"In","fields":[]}]},
+        {"name":"all","type":{"type":"array","items":
+            ["null","In",{"type":"record","name":"Out","fields":[]}]}},
+        {"name":"tags","type":{"type":"map","values":["string","bytes","long"]}}]}"#;
+    let schema = Schema::parse("AVRO", text, &[]).unwrap();
+    let event = schema.decode(b"\x02\x06\x04\0\x02\0\x04\x04/~\x02\0\x02n\x04\x02\0").unwrap();
+    assert_eq!(event.json, r#"{"first":{},"all":[{},null,{}],"tags":{"/~":"","n":1}}"#);
+    let expected = r#"{"/all/0":"a.Out","/all/2":"a.In","/tags/~1~0":"bytes"}"#;
+    assert_eq!(event.branches.unwrap(), expected);
+    assert_eq!(schema.decode(b"\x02\0\0").unwrap().branches, None);
+
+    let schema = Schema::parse("AVRO", &text.replace("Out", &"O".repeat(20_000)), &[]).unwrap();
+    let many = schema.decode(&[&[0, 120][..], &[4; 60], &[0, 0]].concat()).unwrap();
+    assert!(many.branches.unwrap().ends_with(r#""truncated":"the branches exceed 1 MiB"}"#));
+}
+
+#[test]
+fn json_limit_counts_the_escapes_of_unprintable_characters() {
+    let text = format!("\"{}\"", "\x7f".repeat(3 << 20));
+    assert_fails(decode("JSON", "{}", text.as_bytes()), "exceeds 16 MiB");
 }

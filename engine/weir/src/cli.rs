@@ -139,6 +139,9 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 fn run(args: Vec<OsString>) -> ExitCode {
+    if args.len() == 2 && args[1] == admin::WORKER_ARGUMENT {
+        return admin::run_worker();
+    }
     let with_secrets = ["serve", "doctor", "remote", "user"];
     let takes_secrets = args.iter().skip(1).any(|word| with_secrets.iter().any(|one| word == one));
     let secrets = Secrets::of(&args);

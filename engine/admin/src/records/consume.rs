@@ -2,7 +2,7 @@
 //!
 //! An offset is committed only after its record was written to standard output.
 
-use super::decoding::DecodedRecord;
+use super::decoding::{DecodedRecord, ReadAhead};
 use super::display::put_record;
 use super::flags::ConsumeFlags;
 use super::printer::Printer;
@@ -13,11 +13,12 @@ use client::{
     Cluster, ConsumedRecord, GroupMember, OffsetSpec, PartitionRecords, ReadOptions, Settings,
     TopicReader, within,
 };
-use deserializer::{Deserializer, Registry};
+use deserializer::{Deserializer, Registry, TopicDecoder};
 use runtime::clock::{self, Nanos};
 use runtime::process::StopSignals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// The interval of commits, and of heartbeats while the output is blocked.
@@ -37,7 +38,7 @@ struct Consumer {
     member: Option<GroupMember>,
     printer: Printer,
     is_terminal: bool,
-    registry: Option<Registry>,
+    registry: Option<Rc<Registry>>,
     /// The deserialization failures that have had their warning.
     warned: BTreeSet<String>,
     /// The number of records that `--count` still allows.
@@ -108,7 +109,7 @@ impl Consumer {
                 .map(|group| GroupMember::new(cluster, group, &flags.topic)),
             printer: Printer::new()?,
             is_terminal: std::io::stdout().is_terminal(),
-            registry,
+            registry: registry.map(Rc::new),
             warned: BTreeSet::new(),
             remaining: flags.count.unwrap_or(u64::MAX),
             ends: BTreeMap::new(),
@@ -212,8 +213,14 @@ impl Consumer {
             self.reader.unassign(partition);
         }
         let (mut out, mut flush_at) = (Vec::new(), clock::now() + TICK);
-        for record in fetched.records.iter().take_while(|record| record.offset < end) {
-            let decoded = self.decode(partition, record).await;
+        let (registry, mut ahead) = (self.registry.clone(), ReadAhead::default());
+        let deserializers = [self.flags.key_deserializer, self.flags.value_deserializer];
+        let decoder = TopicDecoder::new(registry.as_deref(), &self.flags.topic, deserializers);
+        let before_end = fetched.records.partition_point(|record| record.offset < end);
+        let records = &fetched.records[..self.remaining.min(before_end as u64) as usize];
+        for (index, record) in records.iter().enumerate() {
+            let decoded = ahead.next(&decoder, records[index..].iter()).await;
+            self.warn_of_failures(partition, record, &decoded);
             put_record(&mut out, &self.flags, self.is_terminal, partition, record, &decoded);
             self.remaining -= 1;
             let after = record.offset.saturating_add(1);
@@ -235,15 +242,18 @@ impl Consumer {
         self.flush(out, partition, next).await
     }
 
-    /// Deserializes a record, and warns of the first failure of each kind.
-    async fn decode(&mut self, partition: i32, record: &ConsumedRecord) -> DecodedRecord {
-        let deserializers = [self.flags.key_deserializer, self.flags.value_deserializer];
-        let decoded = DecodedRecord::of(record, deserializers, self.registry.as_ref()).await;
+    /// Warns of the first deserialization failure of each kind.
+    fn warn_of_failures(
+        &mut self,
+        partition: i32,
+        record: &ConsumedRecord,
+        decoded: &DecodedRecord,
+    ) {
         for (part, outcome) in [("key", &decoded.key), ("value", &decoded.value)] {
             let Some(Err(why)) = outcome else { continue };
             // Large keys of type long look like many different schema IDs.
             let may_be_long = part == "key"
-                && deserializers[0] == Deserializer::Auto
+                && self.flags.key_deserializer == Deserializer::Auto
                 && record.key.as_ref().is_some_and(|key| key.len() == 8);
             let kind = if may_be_long { "long".to_owned() } else { format!("{part} {why}") };
             if self.warned.len() < WARNINGS_MAX && self.warned.insert(kind) {
@@ -259,7 +269,6 @@ impl Consumer {
                 ));
             }
         }
-        decoded
     }
 
     /// Prints the records of a partition before offset `next`. Returns false if standard output

@@ -4,7 +4,7 @@
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use client::{ConsumedRecord, Settings};
-use deserializer::{Deserializer, Outcome, Registry};
+use deserializer::{Deserializer, Outcome, Registry, TopicDecoder};
 
 #[derive(Args, Clone)]
 pub(crate) struct RegistryFlag {
@@ -40,22 +40,28 @@ pub(crate) struct DecodedRecord {
     pub(crate) key_doubt: Option<String>,
 }
 
-impl DecodedRecord {
-    pub(crate) async fn of(
-        record: &ConsumedRecord,
-        [of_key, of_value]: [Deserializer; 2],
-        registry: Option<&Registry>,
-    ) -> Self {
-        let apply = async |one: Deserializer, bytes: &Option<Vec<u8>>| {
-            one.apply(registry, bytes.as_deref()?).await
-        };
-        Self {
-            key: apply(of_key, &record.key).await,
-            value: apply(of_value, &record.value).await,
-            key_doubt: None,
-        }
-    }
+/// The records that were deserialized in one batch with an earlier record.
+#[derive(Default)]
+pub(crate) struct ReadAhead(std::vec::IntoIter<[Outcome; 2]>);
 
+impl ReadAhead {
+    /// Deserializes the first of `records`. Each call passes the records after that of the previous
+    /// call, and at least one.
+    pub(crate) async fn next<'a>(
+        &mut self,
+        decoder: &TopicDecoder<'_>,
+        records: impl Iterator<Item = &'a ConsumedRecord>,
+    ) -> DecodedRecord {
+        if self.0.as_slice().is_empty() {
+            let parts = records.map(|record| [record.key.as_deref(), record.value.as_deref()]);
+            self.0 = decoder.decode_some(parts).await.into_iter();
+        }
+        let [key, value] = self.0.next().expect("a batch has its first record");
+        DecodedRecord { key, value, key_doubt: None }
+    }
+}
+
+impl DecodedRecord {
     /// The key and the value as text shows them: JSON if they were deserialized, else their bytes.
     pub(crate) fn shown<'a>(&'a self, record: &'a ConsumedRecord) -> [Option<&'a [u8]>; 2] {
         [(&self.key, &record.key), (&self.value, &record.value)].map(|pair| match pair {

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 type Object = Map<String, Value>;
 
 /// The fields that describe a key or value after `key_` or `value_`. `weir produce` ignores them.
-const DERIVED: [&str; 4] = ["decoded", "format", "schema_id", "error"];
+const DERIVED: [&str; 5] = ["decoded", "format", "schema_id", "branches", "error"];
 
 /// One line of JSON without its newline. It contains no control characters.
 pub(crate) fn encode(
@@ -57,9 +57,10 @@ fn derived_fields(name: &str, outcome: &Outcome) -> String {
             Some(decoded.json.clone()),
             Some(json!(decoded.format).to_string()),
             decoded.schema_id.map(|id| id.to_string()),
+            decoded.branches.clone(),
             None,
         ],
-        Some(Err(why)) => [None, None, None, Some(json!(why).to_string())],
+        Some(Err(why)) => [None, None, None, None, Some(json!(why).to_string())],
     };
     let fields = DERIVED.iter().zip(values);
     fields.filter_map(|(field, value)| Some(format!(",\"{name}_{field}\":{}", value?))).collect()
@@ -164,7 +165,12 @@ mod tests {
                 headers,
             };
             let (format, json) = ("avro", "{\"a\":\"\u{9b}\"}".to_owned());
-            let value = Some(Ok(deserializer::Decoded { format, schema_id: Some(1), json }));
+            let value = Some(Ok(deserializer::Decoded {
+                format,
+                schema_id: Some(1),
+                json,
+                branches: None,
+            }));
             let decoded =
                 DecodedRecord { key: Some(Err("why".to_owned())), value, key_doubt: None };
             let line = encode("t", 2, &consumed, &decoded);

@@ -1,11 +1,11 @@
 //! Reads one page of a topic's records, within limits on time and memory.
 
 use super::filter::Filter;
-use crate::records::decoding::DecodedRecord;
+use crate::records::decoding::{DecodedRecord, ReadAhead};
 use client::{ConsumedRecord, OffsetSpec, PartitionRecords, ReadOptions, Settings, TopicReader};
-use deserializer::{Deserializer, Registry};
+use deserializer::{Deserializer, Registry, TopicDecoder};
 use runtime::clock::{self, Nanos};
-use runtime::timer;
+use runtime::{Slice, timer};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::time::Duration;
@@ -45,13 +45,16 @@ impl Query {
         self.search.is_some() || !self.filter.is_empty()
     }
 
-    /// Deserializes a record. A key that no schema explains may still be an integer.
-    pub(super) async fn decode(
+    pub(super) fn decoder<'a>(&self, registry: Option<&'a Registry>) -> TopicDecoder<'a> {
+        TopicDecoder::new(registry, &self.topic, self.deserializers)
+    }
+
+    /// A key that no schema explains may still be an integer.
+    pub(super) fn guess_key(
         &self,
-        registry: Option<&Registry>,
         record: &ConsumedRecord,
+        mut decoded: DecodedRecord,
     ) -> DecodedRecord {
-        let mut decoded = DecodedRecord::of(record, self.deserializers, registry).await;
         let is_open =
             self.deserializers[0] == Deserializer::Auto && !matches!(decoded.key, Some(Ok(_)));
         if let Some(integer) =
@@ -93,7 +96,7 @@ struct Range {
 
 struct Scan<'a> {
     query: &'a Query,
-    registry: Option<&'a Registry>,
+    decoder: TopicDecoder<'a>,
     ranges: BTreeMap<i32, Range>,
     scanned_bytes: usize,
     page: Page,
@@ -112,8 +115,9 @@ pub(super) async fn read(
         ..ReadOptions::default()
     };
     let mut reader = TopicReader::open(bootstrap, settings, &query.topic, options).await?;
+    let decoder = query.decoder(registry);
     let mut scan =
-        Scan { query, registry, ranges: BTreeMap::new(), scanned_bytes: 0, page: Page::default() };
+        Scan { query, decoder, ranges: BTreeMap::new(), scanned_bytes: 0, page: Page::default() };
     scan.locate(&mut reader).await?;
     let deadline = clock::now() + SCAN_TIME;
     scan.page.stopped = loop {
@@ -174,7 +178,9 @@ impl Scan<'_> {
         let Some(range) = self.ranges.get_mut(&fetched.partition) else { return };
         let (limit, keeps_newest) = (self.query.limit, self.query.start == Start::End);
         range.next = fetched.next_offset.min(range.end);
-        for record in fetched.records.into_iter().filter(|record| record.offset < range.end) {
+        let (mut ahead, mut slice) = (ReadAhead::default(), Slice::begin());
+        let mut records = fetched.records.into_iter();
+        while let Some(record) = records.next().filter(|record| record.offset < range.end) {
             let is_late = self.query.selects() && clock::now() >= deadline;
             if is_late || range.matches.len() == limit && !keeps_newest {
                 range.next = record.offset;
@@ -182,11 +188,15 @@ impl Scan<'_> {
             }
             self.page.scanned_records += 1;
             self.scanned_bytes += record.memory_bytes();
-            if !self.query.selects()
-                || matches(self.query, self.registry, &record, &mut self.page).await
-            {
-                range.matches.push_back(record);
+            if self.query.selects() {
+                slice.yield_if_over().await;
+                let rest = std::iter::once(&record).chain(records.as_slice());
+                let decoded = self.query.guess_key(&record, ahead.next(&self.decoder, rest).await);
+                if !matches(self.query, &record, &decoded, &mut self.page) {
+                    continue;
+                }
             }
+            range.matches.push_back(record);
         }
         if fetched.is_out_of_range {
             let partition = fetched.partition;
@@ -226,13 +236,12 @@ impl Scan<'_> {
     }
 }
 
-async fn matches(
+fn matches(
     query: &Query,
-    registry: Option<&Registry>,
     record: &ConsumedRecord,
+    decoded: &DecodedRecord,
     page: &mut Page,
 ) -> bool {
-    let decoded = query.decode(registry, record).await;
     let parts = [&decoded.key, &decoded.value].into_iter().enumerate();
     let mut used = parts.filter(|(part, _)| query.search.is_some() || query.filter.reads(*part));
     if let Some(why) = used.find_map(|(_, outcome)| outcome.as_ref()?.as_ref().err()) {
@@ -244,5 +253,5 @@ async fn matches(
     let has_text = query.search.as_ref().is_none_or(|lower_case| {
         fields.any(|field| String::from_utf8_lossy(field).to_lowercase().contains(lower_case))
     });
-    has_text && query.filter.matches(record, &decoded)
+    has_text && query.filter.matches(record, decoded)
 }

@@ -3,7 +3,7 @@
 use super::commands::{command, quoted};
 use super::fields::offset;
 use super::topics;
-use crate::records::decoding::DecodedRecord;
+use crate::records::decoding::{DecodedRecord, ReadAhead};
 use crate::records::json::encode;
 use crate::ui::filter::Filter;
 use crate::ui::http::{Failure, Request, Response, Status};
@@ -11,7 +11,7 @@ use crate::ui::scan::{self, Page, Query, Start};
 use crate::ui::state::Console;
 use client::ConsumedRecord;
 use deserializer::{Deserializer, Outcome};
-use runtime::clock;
+use runtime::{Slice, clock};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -45,15 +45,22 @@ const DECODING_TIME: Duration = Duration::from_secs(5);
 
 pub(super) async fn page(console: &Console, request: &Request) -> Result<Value, Failure> {
     let (query, mut errors) = parse(console, request, PAGE_RECORDS, PAGE_RECORDS_MAX)?;
+    let _slot = ScanSlot::take(console)?;
     let page = read(console, &query).await?;
     errors.extend(page.error);
     let cursor: Vec<String> = page.cursor.iter().map(|(at, next)| format!("{at}:{next}")).collect();
     let (mut records, deadline) = (Vec::new(), clock::now() + DECODING_TIME);
-    for (partition, record) in &page.records {
-        let late =
-            || Some(Err("the page took too long to deserialize; select fewer records".to_owned()));
+    let decoder = query.decoder(console.registry.as_ref());
+    let (mut ahead, mut slice) = (ReadAhead::default(), Slice::begin());
+    let late = || {
+        let limit = DECODING_TIME.as_secs();
+        Some(Err(format!("deserializing the page exceeds {limit} s; select fewer records")))
+    };
+    for (index, (partition, record)) in page.records.iter().enumerate() {
+        slice.yield_if_over().await;
+        let rest = page.records[index..].iter().map(|(_, record)| record);
         let decoded = match clock::now() < deadline {
-            true => query.decode(console.registry.as_ref(), record).await,
+            true => query.guess_key(record, ahead.next(&decoder, rest).await),
             false => DecodedRecord { value: late(), ..DecodedRecord::default() },
         };
         records.push(preview(console, &query, *partition, record, &decoded));
@@ -73,6 +80,7 @@ pub(super) async fn page(console: &Console, request: &Request) -> Result<Value, 
 
 pub(super) async fn export(console: &Console, request: &Request) -> Result<Response, Failure> {
     let (query, errors) = parse(console, request, EXPORT_RECORDS, EXPORT_RECORDS_MAX)?;
+    let _slot = ScanSlot::take(console)?;
     let page = read(console, &query).await?;
     let stopped = match page.stopped {
         _ if !errors.is_empty() || page.error.is_some() || page.undecoded.is_some() => "error",
@@ -85,23 +93,39 @@ pub(super) async fn export(console: &Console, request: &Request) -> Result<Respo
         ("Weir-Records", page.records.len().to_string()),
         ("Weir-Stopped", stopped.to_owned()),
     ];
+    let mut slice = Slice::begin();
     // An export has the raw bytes, whose size the scan has bounded.
     for (partition, record) in page.records {
+        slice.yield_if_over().await;
         let line = encode(&query.topic, partition, &record, &DecodedRecord::default());
         let _ = writeln!(response.body, "{line}");
     }
     Ok(response)
 }
 
-async fn read(console: &Console, query: &Query) -> Result<Page, Failure> {
-    if console.scans.get() >= SCANS_AT_ONCE {
-        let why = "Too many requests are reading records. Try again in a few seconds.";
-        return Err(Failure::new(Status::TooManyRequests, why));
+/// Counts a request that reads records. This also bounds the number of deserializer processes.
+struct ScanSlot<'a>(&'a Console);
+
+impl<'a> ScanSlot<'a> {
+    fn take(console: &'a Console) -> Result<Self, Failure> {
+        if console.scans.get() >= SCANS_AT_ONCE {
+            let why = "Too many requests are reading records. Try again in a few seconds.";
+            return Err(Failure::new(Status::TooManyRequests, why));
+        }
+        console.scans.update(|scans| scans + 1);
+        Ok(Self(console))
     }
-    console.scans.update(|scans| scans + 1);
+}
+
+impl Drop for ScanSlot<'_> {
+    fn drop(&mut self) {
+        self.0.scans.update(|scans| scans - 1);
+    }
+}
+
+async fn read(console: &Console, query: &Query) -> Result<Page, Failure> {
     let page =
         scan::read(&console.servers(), &console.settings, console.registry.as_ref(), query).await;
-    console.scans.update(|scans| scans - 1);
     page.map_err(Failure::of_cluster)
 }
 
@@ -217,6 +241,9 @@ fn preview(
                 part["decoded"] = payload(Some(decoded.json.as_bytes()), VALUE_BYTES);
                 part["decoded"]["format"] = json!(decoded.format);
                 part["decoded"]["schema_id"] = json!(decoded.schema_id);
+                if let Some(branches) = &decoded.branches {
+                    part["decoded"]["branches"] = payload(Some(branches.as_bytes()), VALUE_BYTES);
+                }
             }
             (Some(Err(why)), _) => part["error"] = json!(why),
             (None, Some((id, _)))

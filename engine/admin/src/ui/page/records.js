@@ -7,6 +7,7 @@ import { address, badge, card, commands, heading, muted, notice } from "./widget
 
 const RECORDS_SHOWN_MAX = 500;
 const PREVIEW_CHARACTERS = 200;
+const PREVIEW_BRANCHES = 3;
 const LIVE_PAUSE_MS = 1000;
 const DESERIALIZERS = [["", "Automatic"], ["bytes", "Raw bytes"], ["short"], ["int"], ["long"], ["float"], ["double"]];
 const STOPPED = {
@@ -84,9 +85,16 @@ function form(page, topics) {
     h("button", { class: "primary" }, "Show"));
 }
 
+/** The first few union branches of a deserialized key or value, without their namespaces. */
+function branchNames({ branches }) {
+  if (!branches || branches.truncated) return null;
+  const names = new Set(Object.values(JSON.parse(branches.text)).map((name) => name.split(".").at(-1)));
+  return muted([...names].slice(0, PREVIEW_BRANCHES).join(", "), " ");
+}
+
 function preview(payload, format) {
   if (!payload) return muted("null");
-  if (format === "json" && payload.decoded) return payload.decoded.text.slice(0, PREVIEW_CHARACTERS);
+  if (format === "json" && payload.decoded) return [branchNames(payload.decoded), payload.decoded.text.slice(0, PREVIEW_CHARACTERS)];
   if (format === "json" && payload.error) return [badge("warning", "raw"), " ", preview({ ...payload, error: null }, format)];
   if (format === "hex" || (format === "json" && payload.text == null)) return hexPairs(payloadBytes(payload).subarray(0, 48));
   return payloadText(payload).slice(0, PREVIEW_CHARACTERS);
@@ -106,6 +114,7 @@ function payloadBlock(label, payload, format) {
     payload.doubt && h("p", { class: "muted" }, "Read as an integer, because no schema applies: ", payload.doubt),
     payload.error && h("p", { class: "reason" }, "Not deserialized: ", payload.error),
     h("pre", { class: isHex && "hex" }, (format === "json" && !isHex && indentedJson(text)) || text),
+    payload.branches && payloadBlock("Union branches", payload.branches, format),
   ];
 }
 

@@ -2,14 +2,12 @@
 
 use super::browser::Browser;
 use super::fixture::{AS_TEXT, Console, MARKUP, produce};
+use super::registry_stub::{broker_with_values, consume_rows, framed, registry};
 use crate::common::{BrokerExt, start_broker};
 use crate::produce_consume::{Running, bytes, text};
 use model::Compression;
 use model::record_batch::BatchBuilder;
 use serde_json::{Value, json};
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
-use std::sync::mpsc::{Receiver, channel};
 use testkit::{Broker, free_port};
 
 fn schema_at(path: &str) -> Option<Value> {
@@ -20,10 +18,10 @@ fn schema_at(path: &str) -> Option<Value> {
         "syntax = 'proto3'; import 'a/n.proto'; message Order { int64 total = 1; Note note = 2; }";
     let deep = r#"{"type":"array","items":"#.repeat(1000) + r#""int""# + &"}".repeat(1000);
     let list = r#"{"type":"record","name":"L","fields":[{"name":"n","type":["null","L"]}]}"#;
-    Some(match path {
+    Some(match path.trim_end_matches("?subject=t-value") {
         "/schemas/ids/1" => json!({ "schema": order }),
         "/schemas/ids/2" => {
-            json!({ "schema": proto, "schemaType": "PROTOBUF", "references": [reference] })
+            json!({ "schema": proto, "schemaType": "PROTOBUF", "references": [reference], "subject": "t-value" })
         }
         "/subjects/a%2Fn/versions/2?deleted=true" => {
             json!({ "schema": "syntax = 'proto3'; message Note { string text = 1; }" })
@@ -35,30 +33,12 @@ fn schema_at(path: &str) -> Option<Value> {
     })
 }
 
-/// Returns the registry's URL, and the paths that it is asked for.
-fn registry() -> (String, Receiver<String>) {
-    let (listener, (requested, paths)) = (TcpListener::bind("127.0.0.1:0").unwrap(), channel());
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-            let path = head[0].split(' ').nth(1).unwrap();
-            let _ = requested.send(path.to_owned());
-            let (status, body) = schema_at(path).map_or((404, json!({})), |body| (200, body));
-            let _ = write!(stream, "HTTP/1.1 {status} -\r\nConnection: close\r\n\r\n{body}");
-        }
-    });
-    (url, paths)
-}
-
 /// Starts a broker whose topic `t` has records with keys of type long: Avro, Protobuf, JSON Schema,
 /// a deep schema, an unknown schema twice, and plain text.
 fn broker_with_records() -> Broker {
     let broker = start_broker(&[]);
     let client = &mut broker.client();
     client.create("t", 1);
-    let framed = |id: u8, payload: &[u8]| [&[0, 0, 0, 0, id], payload].concat();
     let avro = [&[20, 2 * MARKUP.len() as u8], MARKUP.as_bytes()].concat();
     let values = [
         framed(1, &avro),
@@ -82,7 +62,7 @@ fn broker_with_records() -> Broker {
 #[test]
 #[ignore = "slow: cargo xtask check"]
 fn consume_prints_decoded_records_and_the_others_as_raw_bytes_with_a_warning() {
-    let (broker, (url, paths)) = (broker_with_records(), registry());
+    let (broker, (url, paths)) = (broker_with_records(), registry(schema_at));
     let consume = format!("consume t --schema-registry {url} --key-deserializer long");
     let output = Running::start(&broker.address, &format!("{consume} -K =")).finish(b"");
     let [printed, warnings] =
@@ -96,7 +76,7 @@ fn consume_prints_decoded_records_and_the_others_as_raw_bytes_with_a_warning() {
     let [deep, unknown] = warnings.lines().collect::<Vec<_>>()[..] else { panic!("{warnings}") };
     assert!(deep.contains("offset 3") && deep.contains("nested more than"), "{deep}");
     assert!(unknown.contains("schema 9: the registry does not have"), "{unknown}");
-    assert_eq!(paths.try_iter().count(), 6, "each schema and the reference is requested once");
+    assert_eq!(paths.try_iter().count(), 7, "only the unknown schema takes a second request");
 
     let lines = text(&broker.address, &format!("{consume} --format json"), "");
     let rows: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -121,7 +101,7 @@ fn consume_prints_decoded_records_and_the_others_as_raw_bytes_with_a_warning() {
 #[test]
 #[ignore = "slow: cargo xtask check"]
 fn data_at_the_nesting_limit_overflows_the_stack_of_neither_consume_nor_the_console() {
-    let (broker, (url, _)) = (start_broker(&[]), registry());
+    let (broker, (url, _)) = (start_broker(&[]), registry(schema_at));
     let value = [&[0, 0, 0, 0, 5][..], &[2; 100_000], b"\n"].concat();
     text(&broker.address, "topic create t -p 1", "");
     bytes(&broker.address, "produce t", &value);
@@ -134,7 +114,7 @@ fn data_at_the_nesting_limit_overflows_the_stack_of_neither_consume_nor_the_cons
 #[test]
 #[ignore = "slow: cargo xtask check"]
 fn console_decodes_records_filters_them_by_field_and_shows_failures_with_their_reason() {
-    let (broker, (url, _)) = (broker_with_records(), registry());
+    let (broker, (url, _)) = (broker_with_records(), registry(schema_at));
     let console = Console::start_with(&broker.address, &["--schema-registry", &url]);
     console.until("/api/records?topic=t", |body| body["records"][6].is_object());
     let offsets = |query: &str| {
@@ -156,7 +136,8 @@ fn console_decodes_records_filters_them_by_field_and_shows_failures_with_their_r
 #[test]
 #[ignore = "needs chromium: cargo xtask check"]
 fn records_page_shows_decoded_records_and_failures_with_their_reason() {
-    let (mut browser, broker, (url, _)) = (Browser::start(), broker_with_records(), registry());
+    let (mut browser, broker, (url, _)) =
+        (Browser::start(), broker_with_records(), registry(schema_at));
     let console = Console::start_with(&broker.address, &["--schema-registry", &url]);
     console.until("/api/records?topic=t", |body| body["records"][6].is_object());
     browser.call(
@@ -179,5 +160,65 @@ fn records_page_shows_decoded_records_and_failures_with_their_reason() {
         "00 00 00 00 09",
     ]);
     assert_eq!(browser.run("!$('main img') && document.title != 'run'"), true);
+    assert_eq!(browser.errors, [""; 0]);
+}
+
+/// ID 1 and the subject `unit` exist in the default context and in the context `linked`.
+fn schema_in_context(path: &str) -> Option<Value> {
+    let unit = |symbol| json!({ "type": "enum", "name": "Unit", "symbols": [symbol] }).to_string();
+    let references = json!([{ "name": "Unit", "subject": "unit", "version": 1 }]);
+    let mut schema = json!({ "schema": r#""Unit""#, "references": references });
+    match path.replace("%3A", ":").as_str() {
+        "/schemas/ids/1?subject=t-value" => schema["subject"] = json!(":.linked:t-value"),
+        "/schemas/ids/1" | "/schemas/ids/1?subject=t-key" => {}
+        "/schemas/ids/2?subject=t-value" | "/schemas/ids/3" => {}
+        "/schemas/ids/2/subjects?subject=t-value&deleted=true" => {
+            schema = json!([":.linked:t-value"])
+        }
+        "/subjects/unit/versions/1?deleted=true" => schema = json!({ "schema": unit("default") }),
+        "/subjects/:.linked:unit/versions/1?deleted=true" => {
+            schema = json!({ "schema": unit("linked") })
+        }
+        _ => return None,
+    }
+    Some(schema)
+}
+
+#[test]
+fn schemas_and_references_come_from_the_context_of_the_subject_or_else_the_default_one() {
+    let broker =
+        broker_with_values(Some(&framed(1, b"\0")), &[1, 2, 3].map(|id| framed(id, b"\0")));
+    let rows = consume_rows(&broker, &registry(schema_in_context).0);
+    let column = |name: &str| rows.iter().map(|row| row[name].clone()).collect::<Vec<_>>();
+    assert_eq!(column("key_decoded"), ["default"; 3]);
+    assert_eq!(column("value_decoded"), ["linked", "linked", "default"]);
+}
+
+fn union_of_records(_: &str) -> Option<Value> {
+    let record = |name| json!({ "type": "record", "name": name, "fields": [] });
+    Some(json!({ "schema": json!(["bank.Deposit", "bank.Withdrawal"].map(record)).to_string() }))
+}
+
+#[test]
+fn consume_adds_the_branch_of_a_union_and_produce_ignores_it() {
+    let broker = broker_with_values(None, &[framed(1, b"\x02")]);
+    let row = &consume_rows(&broker, &registry(union_of_records).0)[0];
+    assert_eq!(row["value_decoded"], json!({}));
+    assert_eq!(row["value_branches"], json!({ "": "bank.Withdrawal" }));
+    text(&broker.address, "produce t --format json", &row.to_string());
+}
+
+#[test]
+#[ignore = "needs chromium: cargo xtask check"]
+fn records_page_shows_the_branch_of_a_union() {
+    let (mut browser, (url, _)) = (Browser::start(), registry(union_of_records));
+    let broker = broker_with_values(None, &[framed(1, b"\x02")]);
+    let console = Console::start_with(&broker.address, &["--schema-registry", &url]);
+    console.until("/api/records?topic=t", |body| body["records"][0].is_object());
+    let page = format!("http://{}/#/records?topic=t", console.address);
+    browser.call("Page.navigate", json!({ "url": page }));
+    browser.shows(&["Withdrawal {}"]);
+    browser.run("for (const row of document.querySelectorAll('summary')) row.click()");
+    browser.shows(&["Union branches", "bank.Withdrawal"]);
     assert_eq!(browser.errors, [""; 0]);
 }

@@ -5,6 +5,8 @@ mod access;
 mod api;
 mod browser;
 mod decoding;
+mod decoding_limits;
 mod fixture;
 mod page;
 mod quotas;
+mod registry_stub;
