@@ -1,8 +1,11 @@
 //! Filters records by their fields, as in `value.total >= 100 and header.source = web`.
 
+use super::decimal::Decimal;
+use super::json_tokens::{Tokens, string};
 use crate::records::decoding::DecodedRecord;
 use client::ConsumedRecord;
-use serde_json::Value;
+use serde_json::json;
+use std::borrow::Cow;
 use std::cmp::Ordering;
 
 const USAGE: &str = "Write FIELD OPERATOR VALUE, such as value.customer.country = DE. A field starts \
@@ -11,8 +14,8 @@ const USAGE: &str = "Write FIELD OPERATOR VALUE, such as value.customer.country 
 /// Each operator precedes those that are its prefix.
 const OPERATORS: [&str; 8] = ["!=", "<=", ">=", "==", "=", "<", ">", "~"];
 const CONDITIONS_MAX: usize = 16;
-/// Larger text is not parsed, because parsed JSON takes many times its memory.
-const JSON_BYTES_MAX: usize = 4 << 20;
+/// Deeper values satisfy no condition. This bounds the stack.
+const DEPTH_MAX: usize = 128;
 
 #[derive(Debug, PartialEq)]
 enum Field {
@@ -25,7 +28,10 @@ enum Field {
 struct Condition {
     field: Field,
     operator: &'static str,
+    /// For `~`, this is in lower case.
     operand: String,
+    /// The operand, if it is a number.
+    number: Option<Decimal>,
 }
 
 /// Conditions that must all hold.
@@ -62,23 +68,29 @@ impl Filter {
     }
 
     pub(super) fn matches(&self, record: &ConsumedRecord, decoded: &DecodedRecord) -> bool {
-        let (shown, mut parsed) = (decoded.shown(record), [None, None]);
+        let (shown, mut validated) = (decoded.shown(record), [None, None]);
         self.0.iter().all(|condition| match &condition.field {
             Field::Part(part, path) => condition
-                .holds_below(parsed[*part].get_or_insert_with(|| as_json(shown[*part])), path),
+                .holds_in(validated[*part].get_or_insert_with(|| Content::of(shown[*part])), path),
             Field::Header(name) => {
                 let mut named = record.headers.iter().filter(|(key, _)| key == name);
-                named.any(|(_, value)| condition.holds_below(&as_json(value.as_deref()), &[]))
+                named.any(|(_, value)| condition.holds_in(&Content::of(value.as_deref()), &[]))
             }
         })
     }
 }
 
-/// Bytes that are not JSON count as a string.
-fn as_json(bytes: Option<&[u8]>) -> Value {
-    let Some(bytes) = bytes else { return Value::Null };
-    let parsed = (bytes.len() <= JSON_BYTES_MAX).then(|| serde_json::from_slice(bytes).ok());
-    parsed.flatten().unwrap_or_else(|| String::from_utf8_lossy(bytes).into())
+/// A key, a value or a header. Bytes that are not JSON count as a string.
+enum Content<'a> {
+    Json(Tokens<'a>),
+    Text(Cow<'a, str>),
+}
+
+impl<'a> Content<'a> {
+    fn of(bytes: Option<&'a [u8]>) -> Self {
+        let bytes = bytes.unwrap_or(b"null");
+        Tokens::of(bytes).map_or_else(|| Self::Text(String::from_utf8_lossy(bytes)), Self::Json)
+    }
 }
 
 impl Condition {
@@ -108,38 +120,83 @@ impl Condition {
             '!' | '<' | '>' | '=' | '~' => return None,
             _ => rest.split_whitespace().next().map(|word| (word.to_owned(), word.len()))?,
         };
-        Some((Self { field, operator, operand }, &rest[length..]))
+        let number = Decimal::parse(&operand);
+        let operand = if operator == "~" { operand.to_lowercase() } else { operand };
+        Some((Self { field, operator, operand, number }, &rest[length..]))
     }
 
+    fn holds_in(&self, content: &Content, path: &[String]) -> bool {
+        match content {
+            Content::Json(tokens) => {
+                let mut tokens = tokens.clone();
+                self.holds_below(tokens.take(), &mut tokens, path, 0)
+            }
+            Content::Text(text) => path.is_empty() && self.holds_for_string(text),
+        }
+    }
+
+    /// Tests the value that starts with the token `first`, and takes all of it unless it matches.
     /// A missing field satisfies no condition, and an array satisfies one if any element does.
-    fn holds_below(&self, value: &Value, path: &[String]) -> bool {
-        match (value, path) {
-            (Value::Array(items), _) => {
-                match path.first().and_then(|step| step.parse::<usize>().ok()) {
-                    Some(index) => {
-                        items.get(index).is_some_and(|item| self.holds_below(item, &path[1..]))
+    fn holds_below<'a>(
+        &self,
+        first: &'a str,
+        tokens: &mut Tokens<'a>,
+        path: &[String],
+        depth: usize,
+    ) -> bool {
+        match (first, path) {
+            _ if depth > DEPTH_MAX => tokens.finish_value(first, drop),
+            ("[", _) => {
+                let wanted = path.first().and_then(|step| step.parse::<usize>().ok());
+                let rest = &path[usize::from(wanted.is_some())..];
+                for index in 0.. {
+                    let Some(item) = tokens.take_item() else { break };
+                    if wanted.is_some_and(|wanted| wanted != index) {
+                        tokens.finish_value(item, drop);
+                    } else if self.holds_below(item, tokens, rest, depth + 1) {
+                        return true;
                     }
-                    None => items.iter().any(|item| self.holds_below(item, path)),
                 }
             }
-            (_, [name, rest @ ..]) => {
-                value.get(name).is_some_and(|field| self.holds_below(field, rest))
+            ("{", [wanted, rest @ ..]) => {
+                while let Some(name) = tokens.take_item() {
+                    let (_colon, field) = (tokens.take(), tokens.take());
+                    if string(name).as_deref() != Some(wanted) {
+                        tokens.finish_value(field, drop);
+                    } else if self.holds_below(field, tokens, rest, depth + 1) {
+                        return true;
+                    }
+                }
             }
-            (Value::String(text), []) => self.holds(text, Some(text.cmp(&self.operand))),
-            (Value::Number(number), []) => {
-                let text = number.to_string();
-                self.holds(&text, compare_numbers(&text, &self.operand))
-            }
-            (other, []) => {
-                let text = other.to_string();
-                self.holds(&text, (text == self.operand).then_some(Ordering::Equal))
-            }
+            (_, []) => return self.holds_for_value(first, tokens),
+            _ => {}
         }
+        false
+    }
+
+    /// An object, a boolean or null is compared as JSON without white space.
+    fn holds_for_value<'a>(&self, first: &'a str, tokens: &mut Tokens<'a>) -> bool {
+        if let Some(text) = string(first) {
+            return self.holds_for_string(&text);
+        }
+        if let Some(number) = Decimal::parse(first) {
+            return self.holds(first, self.number.as_ref().map(|operand| number.compare(operand)));
+        }
+        let mut text = String::new();
+        tokens.finish_value(first, |token| match string(token) {
+            Some(Cow::Owned(unescaped)) => text += &json!(unescaped).to_string(),
+            _ => text += token,
+        });
+        self.holds(&text, (text == self.operand).then_some(Ordering::Equal))
+    }
+
+    fn holds_for_string(&self, text: &str) -> bool {
+        self.holds(text, Some(text.cmp(&self.operand)))
     }
 
     fn holds(&self, text: &str, order: Option<Ordering>) -> bool {
         match self.operator {
-            "~" => text.to_lowercase().contains(&self.operand.to_lowercase()),
+            "~" => text.to_lowercase().contains(&self.operand),
             "!=" => !order.is_some_and(Ordering::is_eq),
             "<" => order.is_some_and(Ordering::is_lt),
             "<=" => order.is_some_and(Ordering::is_le),
@@ -150,14 +207,6 @@ impl Condition {
     }
 }
 
-/// Integers are compared exactly, because a double holds only 53 bits.
-fn compare_numbers(left: &str, right: &str) -> Option<Ordering> {
-    match (left.parse::<i128>(), right.parse::<i128>()) {
-        (Ok(left), Ok(right)) => Some(left.cmp(&right)),
-        _ => left.parse::<f64>().ok()?.partial_cmp(&right.parse().ok()?),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,6 +214,8 @@ mod tests {
     #[test]
     fn conditions_compare_fields_of_the_key_the_value_and_the_headers() {
         let value = r#"{"id":9007199254740993,"total":9.5,"to":{"city":"Bad Ems"},"note":null,
+            "amount": 10.000000000000000007 , "big":100000000000000000000000000000000000000001,
+            "x":-115.20512236537351, "\u00e9": {"q": ["\"]\u00e9\\", [], {}]},
             "items":[{"sku":"a"},{"sku":"b"}]}"#;
         let record = ConsumedRecord {
             offset: 0,
@@ -178,6 +229,9 @@ mod tests {
             |text| Filter::parse(text).unwrap().matches(&record, &DecodedRecord::default());
         for text in [
             "value.id=9007199254740993",
+            "value.amount = 10.0000000000000000070 and value.amount < 10.000000000000000008",
+            "value.amount != 10 and value.big > 1e41 and value.x = -115.20512236537351",
+            "value.é.q ~ ]É and value.é ~ ]é and value.é.q.2 = {}",
             "value.total < 10 AND key = k-1 and header.trace.id >= 7",
             r#"value.to.city == "Bad Ems" and value.to.city ~ 'd e'"#,
             "value.items.sku = b and value.items.0.sku != b and value.items[1].sku = b and value.note = null",

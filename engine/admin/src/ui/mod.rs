@@ -5,14 +5,17 @@
 
 mod api;
 mod assets;
+mod decimal;
 mod filter;
 mod guard;
 mod health;
 mod history;
 mod http;
+mod json_tokens;
 mod lag;
 mod sampling;
 mod scan;
+mod selection;
 mod server;
 mod snapshot;
 mod state;

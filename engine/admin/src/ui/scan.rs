@@ -1,6 +1,6 @@
 //! Reads one page of a topic's records, within limits on time and memory.
 
-use super::filter::Filter;
+use super::selection::Selection;
 use crate::records::decoding::{DecodedRecord, ReadAhead};
 use client::{ConsumedRecord, OffsetSpec, PartitionRecords, ReadOptions, Settings, TopicReader};
 use deserializer::{Deserializer, Registry, TopicDecoder};
@@ -8,6 +8,7 @@ use runtime::clock::{self, Nanos};
 use runtime::{Slice, timer};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 const SCAN_TIME: Duration = Duration::from_secs(5);
@@ -30,9 +31,7 @@ pub(super) struct Query {
     pub(super) start: Start,
     /// The next offset of each partition, as an earlier page returned it.
     pub(super) cursor: BTreeMap<i32, i64>,
-    /// Text in lower case that the key, the value or a header must contain.
-    pub(super) search: Option<String>,
-    pub(super) filter: Filter,
+    pub(super) selection: Arc<Selection>,
     /// Those of the key and of the value.
     pub(super) deserializers: [Deserializer; 2],
     pub(super) limit: usize,
@@ -42,7 +41,7 @@ pub(super) struct Query {
 impl Query {
     /// Whether the query leaves out records by their content.
     fn selects(&self) -> bool {
-        self.search.is_some() || !self.filter.is_empty()
+        !self.selection.is_empty()
     }
 
     pub(super) fn decoder<'a>(&self, registry: Option<&'a Registry>) -> TopicDecoder<'a> {
@@ -188,15 +187,20 @@ impl Scan<'_> {
             }
             self.page.scanned_records += 1;
             self.scanned_bytes += record.memory_bytes();
-            if self.query.selects() {
-                slice.yield_if_over().await;
-                let rest = std::iter::once(&record).chain(records.as_slice());
-                let decoded = self.query.guess_key(&record, ahead.next(&self.decoder, rest).await);
-                if !matches(self.query, &record, &decoded, &mut self.page) {
-                    continue;
-                }
+            if !self.query.selects() {
+                range.matches.push_back(record);
+                continue;
             }
-            range.matches.push_back(record);
+            slice.yield_if_over().await;
+            let rest = std::iter::once(&record).chain(records.as_slice());
+            let decoded = self.query.guess_key(&record, ahead.next(&self.decoder, rest).await);
+            if let Some(why) = self.query.selection.failure(&decoded) {
+                self.page.undecoded.get_or_insert_with(|| (0, why.clone())).0 += 1;
+            }
+            match self.query.selection.apply(record, decoded).await {
+                Ok(matched) => range.matches.extend(matched),
+                Err(why) => self.page.error = Some(why),
+            }
         }
         if fetched.is_out_of_range {
             let partition = fetched.partition;
@@ -234,24 +238,4 @@ impl Scan<'_> {
         }
         page
     }
-}
-
-fn matches(
-    query: &Query,
-    record: &ConsumedRecord,
-    decoded: &DecodedRecord,
-    page: &mut Page,
-) -> bool {
-    let parts = [&decoded.key, &decoded.value].into_iter().enumerate();
-    let mut used = parts.filter(|(part, _)| query.search.is_some() || query.filter.reads(*part));
-    if let Some(why) = used.find_map(|(_, outcome)| outcome.as_ref()?.as_ref().err()) {
-        page.undecoded.get_or_insert_with(|| (0, why.clone())).0 += 1;
-    }
-    let headers =
-        record.headers.iter().flat_map(|(key, value)| [Some(key.as_bytes()), value.as_deref()]);
-    let mut fields = decoded.shown(record).into_iter().chain(headers).flatten();
-    let has_text = query.search.as_ref().is_none_or(|lower_case| {
-        fields.any(|field| String::from_utf8_lossy(field).to_lowercase().contains(lower_case))
-    });
-    has_text && query.filter.matches(record, decoded)
 }

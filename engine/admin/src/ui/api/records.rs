@@ -8,6 +8,7 @@ use crate::records::json::encode;
 use crate::ui::filter::Filter;
 use crate::ui::http::{Failure, Request, Response, Status};
 use crate::ui::scan::{self, Page, Query, Start};
+use crate::ui::selection::Selection;
 use crate::ui::state::Console;
 use client::ConsumedRecord;
 use deserializer::{Deserializer, Outcome};
@@ -15,6 +16,7 @@ use runtime::{Slice, clock};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::sync::Arc;
 use std::time::Duration;
 
 const PARAMETERS: [&str; 12] = [
@@ -178,8 +180,7 @@ fn parse(
             partitions,
             start,
             cursor,
-            search,
-            filter,
+            selection: Arc::new(Selection { search, filter }),
             deserializers,
             limit,
             read_committed,
@@ -315,7 +316,7 @@ fn consume_command(console: &Console, request: &Request, query: &Query) -> Strin
     let registry = console.registry_url.iter().flat_map(|url| ["--schema-registry", url]);
     let consume =
         command(console, &line.split(' ').chain(registry).collect::<Vec<_>>(), &[&query.topic]);
-    match &query.search {
+    match &query.selection.search {
         Some(text) => format!("{consume} | grep -iF -e {}", quoted(text)),
         None => consume,
     }

@@ -1,0 +1,71 @@
+//! Decides whether a record matches a search and a filter, without stalling the console's thread.
+
+use super::filter::Filter;
+use crate::records::decoding::DecodedRecord;
+use client::ConsumedRecord;
+use runtime::blocking;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A larger record is tested on a thread of its own.
+const INLINE_BYTES_MAX: usize = 128 * 1024;
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What the content of a record must satisfy.
+pub(super) struct Selection {
+    /// Text in lower case that the key, the value or a header must contain.
+    pub(super) search: Option<String>,
+    pub(super) filter: Filter,
+}
+
+impl Selection {
+    /// Whether every record matches.
+    pub(super) fn is_empty(&self) -> bool {
+        self.search.is_none() && self.filter.is_empty()
+    }
+
+    /// Why a key or value that the selection reads could not be deserialized.
+    pub(super) fn failure<'a>(&self, decoded: &'a DecodedRecord) -> Option<&'a String> {
+        let parts = [&decoded.key, &decoded.value].into_iter().enumerate();
+        let mut used = parts.filter(|(part, _)| self.search.is_some() || self.filter.reads(*part));
+        used.find_map(|(_, outcome)| outcome.as_ref()?.as_ref().err())
+    }
+
+    /// Returns the record if it matches.
+    pub(super) async fn apply(
+        self: &Arc<Self>,
+        record: ConsumedRecord,
+        decoded: DecodedRecord,
+    ) -> Result<Option<ConsumedRecord>, String> {
+        let bytes: usize = fields(&record, &decoded).map(<[u8]>::len).sum();
+        let (selection, offset) = (Arc::clone(self), record.offset);
+        let test = move || selection.matches(&record, &decoded).then_some(record);
+        if bytes <= INLINE_BYTES_MAX {
+            return Ok(test());
+        }
+        let tested = blocking::on_thread("filter", TIMEOUT, test).await;
+        tested
+            .and_then(|finished| finished.ok_or(std::io::ErrorKind::TimedOut.into()))
+            .map_err(|error| format!("the record at offset {offset} was not searched: {error}"))
+    }
+
+    fn matches(&self, record: &ConsumedRecord, decoded: &DecodedRecord) -> bool {
+        let has_text = self.search.as_ref().is_none_or(|lower_case| {
+            fields(record, decoded)
+                .any(|field| String::from_utf8_lossy(field).to_lowercase().contains(lower_case))
+        });
+        has_text && self.filter.matches(record, decoded)
+    }
+}
+
+/// Everything that the page shows of a record's content.
+fn fields<'a>(
+    record: &'a ConsumedRecord,
+    decoded: &'a DecodedRecord,
+) -> impl Iterator<Item = &'a [u8]> {
+    let branches = [&decoded.key, &decoded.value]
+        .map(|outcome| outcome.as_ref()?.as_ref().ok()?.branches.as_deref().map(str::as_bytes));
+    let headers =
+        record.headers.iter().flat_map(|(key, value)| [Some(key.as_bytes()), value.as_deref()]);
+    decoded.shown(record).into_iter().chain(branches).chain(headers).flatten()
+}
