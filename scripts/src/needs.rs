@@ -111,6 +111,7 @@ fn of_suite(suite: &str) -> Vec<Tool> {
         "streams-smoke" => vec![tool(|| java_suites::classes(kafka::NEWEST))],
         "log-compaction-tester" => vec![tool(|| java_suites::classes(kafka::VERSION))],
         "connect" => vec![tool(connect::fetched), tool(kafka::libs)],
+        "serializers" => vec![python::SERIALIZERS.tool()],
         "kafka-python" => vec![source, python::PYTEST.tool()],
         "librdkafka" | "librdkafka-consumer" => vec![source, tool(kafka::libs)],
         _ => vec![source],

@@ -105,6 +105,7 @@ impl Part {
                 Xtask(&["compat", "librdkafka"], &["make"]),
                 Xtask(&["compat", "librdkafka-consumer"], &["make"]),
                 Xtask(&["compat", "kafka-python"], &["python3"]),
+                Xtask(&["compat", "serializers"], &["python3"]),
                 Xtask(&["compat", "rdkafka"], &["make"]),
                 Xtask(&["compat", "rskafka"], &[]),
                 Xtask(&["compat", "kgo"], &["go"]),

@@ -17,6 +17,7 @@ pub(crate) mod operations;
 pub(crate) mod quotas;
 pub(crate) mod secured_cluster;
 pub(crate) mod security;
+pub(crate) mod serializers;
 pub(crate) mod shadow;
 pub(crate) mod suite_sources;
 pub(crate) mod suites;

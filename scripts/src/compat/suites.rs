@@ -43,7 +43,7 @@ const REVOKES_ALL: &str = "expects that all partitions are revoked when one topi
 const SKIPS_ITSELF: &str = "skips itself with this protocol";
 
 /// The names of all suites.
-pub(crate) const SUITES: [&str; 19] = [
+pub(crate) const SUITES: [&str; 20] = [
     "librdkafka",
     LIBRDKAFKA_CONSUMER,
     "kafka-python",
@@ -58,6 +58,7 @@ pub(crate) const SUITES: [&str; 19] = [
     "secure",
     "oauth",
     "admission",
+    "serializers",
     "shadow",
     "mixed",
     "tiered",
@@ -204,6 +205,9 @@ pub(crate) fn run(suite: &str, only: &str) -> Done {
     }
     if suite == "secure" {
         return security::run();
+    }
+    if suite == "serializers" {
+        return crate::compat::serializers::run();
     }
     if suite == "shadow" {
         return shadow::run();

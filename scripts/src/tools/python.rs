@@ -43,6 +43,19 @@ pub(crate) const TESTCONTAINERS: Python = Python {
         "packaging==26.4 typing_extensions==4.16.0",
     ],
 };
+/// Confluent's serializers for Avro, Protobuf and JSON Schema, and the Protobuf compiler.
+pub(crate) const SERIALIZERS: Python = Python {
+    name: "python-serializers",
+    pins: &[
+        "anyio==4.17.0 attrs==26.1.0 Authlib==1.10.0 avro==1.12.2 cachetools==8.0.5",
+        "certifi==2026.10.19.post1 cffi==2.1.1 charset-normalizer==3.5.3 confluent-kafka==2.16.2",
+        "cryptography==51.0.1 fastavro==1.15.0 googleapis-common-protos==1.76.0 grpcio==1.86.1",
+        "grpcio-tools==1.86.1 h11==0.16.0 httpcore2==2.18.4 httpx2==2.18.4 idna==3.22",
+        "joserfc==1.8.0 jsonschema==4.26.0 jsonschema-specifications==2025.9.1 protobuf==7.37.1",
+        "pycparser==3.12 referencing==0.37.0 requests==2.34.2 rpds-py==2026.9.1",
+        "truststore==0.10.5 typing_extensions==4.16.0 urllib3==2.8.1",
+    ],
+};
 pub(crate) const RUFF: Python = Python { name: "ruff", pins: &["ruff==0.17.8"] };
 pub(crate) const MYPY: Python = Python {
     name: "mypy",
