@@ -1,15 +1,16 @@
 //! The TLS configurations of clients, with one type for brokers and one for HTTP services.
 
 use crate::reload::Reloadable;
-use crate::ssl_settings::Properties;
+use crate::ssl_settings::{Properties, get};
 use crate::tls::{Loaded, client_tls};
-use crate::tls_files::{TlsFiles, warn_of_unusable};
+use crate::tls_files::{TlsFiles, warn, warn_of_unusable};
 use auth::jaas::Login;
 use rustls::ClientConfig;
 use std::sync::Arc;
 
 /// The prefix of a schema registry's own `ssl.*` settings, as in Confluent's clients.
 pub const REGISTRY_PREFIX: &str = "schema.registry.";
+const CRL: &str = "ssl.crl.location";
 
 /// The settings that a service shares with the brokers, as prefixes of their names. None of them
 /// turns a verification off. A service that has its own store shares no setting of that group.
@@ -95,6 +96,11 @@ impl ServiceTls {
                 settings.insert(name.clone(), value.clone());
             }
         }
+        if get(properties, CRL).is_some() && get(&settings, CRL).is_none() {
+            warn(&format!(
+                "{CRL} does not apply to a service with its own truststore; set {prefix}{CRL}"
+            ));
+        }
         let loaded = Reloadable::new(&settings, client_tls).map_err(|why| {
             let is_own = own.iter().any(|(name, _)| why.starts_with(name));
             format!("{}{why}", if is_own { prefix } else { "" })
@@ -122,5 +128,5 @@ impl ServiceTls {
 fn names_store(name: &str) -> bool {
     let has_content =
         [".location", ".pem", ".certificates", ".key"].iter().any(|end| name.ends_with(end));
-    has_content && name != "ssl.crl.location"
+    has_content && name != CRL
 }

@@ -40,6 +40,9 @@ fn advice(error: &io::Error) -> &'static str {
         Some(rustls::Error::InvalidMessage(_)) => {
             "; check that the port uses TLS (security.protocol)"
         }
+        Some(rustls::Error::AlertReceived(rustls::AlertDescription::HandshakeFailure)) => {
+            "; check ssl.cipher.suites, and whether the server needs ssl.keystore.location"
+        }
         Some(rustls::Error::AlertReceived(_)) => {
             ": the broker rejected the client certificate; check ssl.keystore.location"
         }

@@ -101,7 +101,8 @@ pub(crate) fn listener_tls(
     let mode = choice(properties, "ssl.client.auth", &["none", "requested", "required"])?;
     let peer = mode.is_some_and(|mode| mode != "none").then_some(Role::Client);
     let kept = (previous.map(|loaded| &loaded.stores), problems);
-    let stores = Stores::load(properties, peer, provider.signature_verification_algorithms, kept)?;
+    let algorithms = provider.signature_verification_algorithms;
+    let mut stores = Stores::load(properties, peer, algorithms, kept)?;
     let identities = stores.identities.clone().ok_or(
         "a TLS listener needs a certificate and its private key; set ssl.keystore.location, or \
          ssl.keystore.key and ssl.keystore.certificate.chain",
@@ -116,6 +117,13 @@ pub(crate) fn listener_tls(
             is_required: mode == Some("required"),
         })),
     };
+    // Connections from before `ssl.client.auth` was turned off must stay revocable.
+    let earlier = previous.and_then(|loaded| loaded.stores.truststore.as_deref());
+    if peer.is_none() && earlier.is_some_and(|store| store.revocation_lists.is_some()) {
+        let kept = (earlier, &mut Problems::default());
+        let truststore = Truststore::load(properties, Role::Client, &[], algorithms, kept)?;
+        stores.truststore = Some(Arc::new(truststore));
+    }
     let mut config = builder.with_cert_resolver(identities);
     config.ignore_client_order = get(properties, "ssl.cipher.suites").is_some();
     Ok(Arc::new(Loaded { config: Arc::new(config), stores }))

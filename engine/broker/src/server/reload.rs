@@ -57,7 +57,7 @@ impl Logged {
                 error!("The CRLs reject every peer.", listener = name, error = why);
             }
             CrlStatus { doubt: Some(why), .. } => {
-                warning!("The CRLs may reject every peer.", listener = name, error = why);
+                warning!("The CRLs may reject valid peers.", listener = name, error = why);
             }
             _ => {}
         }

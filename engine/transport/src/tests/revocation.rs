@@ -2,9 +2,10 @@
 
 use super::fixtures::*;
 use super::paths::{admit, crl};
+use crate::listener_security::ListenerSecurity;
 use crate::trust::time::now;
 use crate::trust::usage::Role;
-use crate::{BrokerTls, PeerCertificate};
+use crate::{BrokerTls, PeerCertificate, Protocol};
 use rcgen::KeyUsagePurpose;
 
 const REVOKED: u64 = 7;
@@ -121,7 +122,9 @@ fn unusable_file_keeps_its_previous_content_while_the_others_reload() {
         names.iter().zip(&before).for_each(|(name, text)| replace(&files, name, text));
         let (tls, is_usable) = (client(&files), [0, 1, 2].map(|at| broken >> at & 1 == 0));
         let applied = || {
-            let schemes = [rustls::SignatureScheme::ECDSA_NISTP256_SHA256];
+            let schemes = rustls::crypto::aws_lc_rs::default_provider()
+                .signature_verification_algorithms
+                .supported_schemes();
             let own = tls.config().client_auth_cert_resolver.resolve(&[], &schemes).unwrap();
             assert!(open(&tls, &peer(ca, 1)).is_some());
             [
@@ -141,4 +144,42 @@ fn unusable_file_keeps_its_previous_content_while_the_others_reload() {
         assert_eq!(tls.files().reload(), Ok(true));
         assert_eq!((applied(), tls.files().has_unusable_file()), ([true; 3], false));
     }
+}
+
+#[test]
+fn status_names_a_revoked_sole_ca_and_a_rejected_own_certificate() {
+    let files = Files::new("status");
+    let team = Party::new("team", Some(&files.ca), |params| {
+        as_ca(params);
+        params.serial_number = Some(REVOKED.into());
+    });
+    replace(&files, "truststore", &team.pem());
+    replace(&files, "keystore", &keystore(&peer(&team, 1)));
+    let status = |of_root: &[u64], of_team: &[u64]| {
+        replace(&files, "crl", &(crl(&files.ca, of_root, 3000) + &crl(&team, of_team, 3000)));
+        let status = client(&files).files().crl_status().unwrap();
+        (status.failure.is_some(), status.doubt.is_some())
+    };
+    assert_eq!(status(&[], &[]), (false, false));
+    assert_eq!(status(&[REVOKED], &[]), (true, false));
+    assert_eq!(status(&[], &[1]), (false, true));
+}
+
+#[test]
+fn connection_stays_revocable_after_client_authentication_is_turned_off() {
+    let files = Files::new("auth-off");
+    replace(&files, "crl", &crl(&files.ca, &[], 3000));
+    let more =
+        [("ssl.crl.location", &*files.path("crl")), ("ssl.principal.mapping.rules", "DEFAULT")];
+    let listener = ListenerSecurity::new(
+        Protocol::Ssl,
+        &with(&files.broker.trusting(&files.ca), &more),
+        |_| (),
+    )
+    .unwrap();
+    let (tls, chain) = (listener.tls_files().unwrap(), [peer(&files.ca, REVOKED).der.into()]);
+    let connection = PeerCertificate::verify(tls.clone(), Role::Client, &chain).unwrap().unwrap();
+    listener.set_overrides(&settings(&[("ssl.client.auth", "none")]));
+    replace(&files, "crl", &crl(&files.ca, &[REVOKED], 3000));
+    assert_eq!((tls.reload(), connection.is_revoked()), (Ok(true), true));
 }

@@ -94,7 +94,8 @@ pub struct CrlStatus {
     pub expired: Option<String>,
     /// Why every peer, or every peer of a known CA, is rejected.
     pub failure: Option<String>,
-    /// Present if only CAs that are unknown so far have a CRL, as with the file of another PKI.
+    /// Present if only CAs that are unknown so far have a CRL, as with the file of another PKI, or
+    /// if the CRLs reject the keystore's own certificate.
     pub doubt: Option<String>,
 }
 
@@ -105,6 +106,8 @@ pub(crate) struct RevocationLists {
     authorities: Vec<Authority>,
     /// The certificates of the truststore that are not CAs.
     pinned: Vec<Issued>,
+    /// The path of the keystore's first certificate, or nothing if the truststore has no such path.
+    own: Vec<Issued>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -117,9 +120,10 @@ impl RevocationLists {
         lists: Arc<[Crl]>,
         authorities: Vec<Authority>,
         pinned: Vec<Issued>,
+        own: Vec<Issued>,
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Self {
-        let new = Self { lists, authorities, pinned, algorithms };
+        let new = Self { lists, authorities, pinned, own, algorithms };
         for list in &*new.lists {
             new.authorities_of(list).for_each(|ca| new.try_signer(list, &ca.key));
         }
@@ -229,7 +233,11 @@ impl RevocationLists {
                 let leaf = Issued::example(list, IssuerKey::Verified(ca.key.clone()));
                 examples.push(([&ca.path[..], &[leaf]].concat(), true));
             }
-            if self.authorities_of(list).all(|ca| list.signer.get() != Some(&ca.key)) {
+            // The CA above a trusted certificate can revoke it, but admits no peer of its own.
+            let mut trusted = self.authorities.iter().map(|ca| &ca.path[0]).chain(&self.pinned);
+            let is_above =
+                list.signer.get().is_none() && trusted.any(|one| one.issuer == list.issuer);
+            if !is_above && self.authorities_of(list).all(|ca| list.signer.get() != Some(&ca.key)) {
                 let signer = list.signer.get().cloned().map(IssuerKey::Verified);
                 let is_known = signer.is_some();
                 let key = signer.unwrap_or_else(|| IssuerKey::Identified(list.key_id.clone()));
@@ -270,7 +278,11 @@ impl RevocationLists {
                      unless {issuer:?} is the intermediate CA of the peers, add the CRL of their CA"
                 ));
             }
-            Some(_) => {}
+            Some(_) => {
+                status.doubt = self.evaluate(&self.own).err().map(|why| {
+                    format!("a peer with these CRLs rejects the keystore's certificate: {why}")
+                });
+            }
         }
         CrlStatus { expiry_unix_seconds: expiries.into_iter().min(), ..status }
     }

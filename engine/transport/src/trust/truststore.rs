@@ -98,7 +98,10 @@ impl Truststore {
         let Some(source) = source else { return Ok(store) };
         let applied = |lists| {
             let leaves = leaves.iter().flat_map(|leaf| Issued::of_path(&[leaf])).collect();
-            RevocationLists::new(lists, store.authorities(own), leaves, algorithms)
+            let chain = own.first().and_then(|entry| entry.cert.split_first());
+            let verified = chain.and_then(|(leaf, others)| store.verify(leaf, others, role).ok());
+            let path = verified.map(|verified| verified.path).unwrap_or_default();
+            RevocationLists::new(lists, store.authorities(own), leaves, path, algorithms)
         };
         let read = source.parse(|bytes| {
             let lists = applied(Crl::parse_file(bytes)?);
