@@ -180,8 +180,10 @@ pub fn record_once(kind: Kind, access: impl Hash, text: impl FnOnce() -> String)
 /// Waits until all events so far are written, or until the destination seems to have stalled.
 pub fn flush() {
     let (done, is_done) = sync_channel(1);
-    if LOG.get().is_some_and(|log| log.queue.send(Entry::Flush(done)).is_ok()) {
-        let _ = is_done.recv_timeout(FLUSH_MAX);
+    if LOG.get().is_some_and(|log| log.queue.send(Entry::Flush(done)).is_ok())
+        && is_done.recv_timeout(FLUSH_MAX).is_err()
+    {
+        warning!("The audit log has stalled, so its last events may be lost; check {AUDIT_LOG}.");
     }
 }
 

@@ -18,12 +18,19 @@ pub(super) struct Sink {
     /// `None` for a standard stream.
     path: Option<PathBuf>,
     file: File,
+    /// Whether standard error goes to the same destination.
+    is_stderr: bool,
     /// The rest of a partial line.
     unfinished: Vec<u8>,
 }
 
 fn identity(metadata: &Metadata) -> (u64, u64) {
     (metadata.dev(), metadata.ino())
+}
+
+fn is_stderr(file: &File) -> bool {
+    let stderr = io::stderr().as_fd().try_clone_to_owned().and_then(|fd| File::from(fd).metadata());
+    matches!((stderr, file.metadata()), (Ok(a), Ok(b)) if identity(&a) == identity(&b))
 }
 
 /// Removes the start of an event from the end of a file, and returns whether the file now ends with
@@ -60,7 +67,8 @@ impl Sink {
             "stderr" | "/dev/stderr" => io::stderr().as_fd().try_clone_to_owned(),
             _ => return Self::open_path(Path::new(destination)),
         };
-        Ok(Self { path: None, file: stream?.into(), unfinished: Vec::new() })
+        let file = stream?.into();
+        Ok(Self { path: None, is_stderr: is_stderr(&file), file, unfinished: Vec::new() })
     }
 
     /// Opens or creates the audit log's file or named pipe for appending. It also asks for read
@@ -72,7 +80,7 @@ impl Sink {
         let file = open(true).or_else(|error| if is_pipe { Err(error) } else { open(false) })?;
         let is_whole = truncate_partial_line(&file).unwrap_or(true);
         let unfinished = if is_whole { Vec::new() } else { vec![b'\n'] };
-        Ok(Self { path: Some(path.to_owned()), file, unfinished })
+        Ok(Self { path: Some(path.to_owned()), is_stderr: is_stderr(&file), file, unfinished })
     }
 
     fn reopen_if_rotated(&mut self) -> io::Result<()> {
@@ -91,6 +99,8 @@ impl Sink {
 
     /// Returns the number of lines that were written whole, and the error that stopped the rest.
     pub(super) fn write(&mut self, lines: &str) -> (u64, io::Result<()>) {
+        // The node's log must not write into a long line, which a pipe takes in several parts.
+        let _exclusive = self.is_stderr.then(|| io::stderr().lock());
         let mut rest = lines.as_bytes();
         let result = self.prepare().and_then(|()| write_lines(&self.file, &mut rest));
         let written = &lines.as_bytes()[..lines.len() - rest.len()];

@@ -194,7 +194,14 @@ fn aborts_and_offset_resets_are_audited_although_applications_use_their_apis() {
     let fenced = "Fenced a producer and aborted its transaction.";
     assert_eq!(
         events(&file, "admin_change", &["message"]),
-        ["Created a topic.", reset, reset, "Aborted a transaction.", fenced]
+        [
+            "Created a topic.",
+            reset,
+            reset,
+            "Aborted a transaction.",
+            fenced,
+            "Fenced the earlier producers of an ID."
+        ]
     );
 }
 

@@ -2,7 +2,7 @@
 //! PRODUCER_FENCED, v5 KIP-890.
 
 use crate::api::context::Transactions;
-use crate::api::request_log::audit_admin_change;
+use crate::api::request_log::{audit_admin_change, audit_first_change};
 use crate::coordinators::transactions::fenced_since;
 use crate::network::request::Request;
 use crate::shard::response::read;
@@ -71,6 +71,9 @@ async fn init(
     if has_aborted && has.is_none() {
         let text = event!("Fenced a producer and aborted its transaction.", transactional_id = id);
         audit_admin_change(sender, text);
+    } else if has.is_none() && result.is_ok_and(|producer| producer.epoch > 0) {
+        let text = || event!("Fenced the earlier producers of an ID.", transactional_id = id);
+        audit_first_change(sender, &id, text);
     }
     result
 }
