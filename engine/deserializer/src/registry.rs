@@ -142,9 +142,19 @@ impl Registry {
             && response.subject.is_none()
             && response.schema_type.as_deref() != Some("JSON")
         {
-            let request = request("/subjects").query("subject", subject).query("deleted", "true");
-            response.subject = match self.get::<Vec<String>>(request, fetch).await {
-                Err(failure) if failure.is_refusal => None,
+            let listing = request("/subjects").query("subject", subject).query("deleted", "true");
+            response.subject = match self.get::<Vec<String>>(listing, fetch).await {
+                // The default context applies only if it has the same schema under this ID.
+                Err(failure) if failure.is_refusal => {
+                    let counted = std::mem::take(&mut fetch.bytes);
+                    let default: Response = self.get(request(""), fetch).await?;
+                    fetch.bytes = counted;
+                    if default.schema != response.schema {
+                        let why = format!("its context is unknown: {}", failure.why);
+                        return Err(Failure { why, ..failure });
+                    }
+                    None
+                }
                 subjects => subjects?.pop(),
             };
         }

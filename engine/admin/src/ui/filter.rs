@@ -4,6 +4,7 @@ use super::decimal::Decimal;
 use super::json_tokens::{Tokens, string};
 use crate::records::decoding::DecodedRecord;
 use client::ConsumedRecord;
+use runtime::clock::{self, Nanos};
 use serde_json::json;
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -67,14 +68,26 @@ impl Filter {
         self.0.iter().any(|one| matches!(one.field, Field::Part(own, _) if own == part))
     }
 
-    pub(super) fn matches(&self, record: &ConsumedRecord, decoded: &DecodedRecord) -> bool {
+    /// The test ends soon after `deadline`, and its result is then meaningless.
+    pub(super) fn matches(
+        &self,
+        record: &ConsumedRecord,
+        decoded: &DecodedRecord,
+        deadline: Nanos,
+    ) -> bool {
         let (shown, mut validated) = (decoded.shown(record), [None, None]);
         self.0.iter().all(|condition| match &condition.field {
-            Field::Part(part, path) => condition
-                .holds_in(validated[*part].get_or_insert_with(|| Content::of(shown[*part])), path),
+            _ if clock::now() >= deadline => false,
+            Field::Part(part, path) => condition.holds_in(
+                validated[*part].get_or_insert_with(|| Content::of(shown[*part])),
+                path,
+                deadline,
+            ),
             Field::Header(name) => {
                 let mut named = record.headers.iter().filter(|(key, _)| key == name);
-                named.any(|(_, value)| condition.holds_in(&Content::of(value.as_deref()), &[]))
+                named.any(|(_, value)| {
+                    condition.holds_in(&Content::of(value.as_deref()), &[], deadline)
+                })
             }
         })
     }
@@ -125,11 +138,11 @@ impl Condition {
         Some((Self { field, operator, operand, number }, &rest[length..]))
     }
 
-    fn holds_in(&self, content: &Content, path: &[String]) -> bool {
+    fn holds_in(&self, content: &Content, path: &[String], deadline: Nanos) -> bool {
         match content {
             Content::Json(tokens) => {
                 let mut tokens = tokens.clone();
-                self.holds_below(tokens.take(), &mut tokens, path, 0)
+                self.holds_below(tokens.take(), &mut tokens, path, 0, deadline)
             }
             Content::Text(text) => path.is_empty() && self.holds_for_string(text),
         }
@@ -143,6 +156,7 @@ impl Condition {
         tokens: &mut Tokens<'a>,
         path: &[String],
         depth: usize,
+        deadline: Nanos,
     ) -> bool {
         match (first, path) {
             _ if depth > DEPTH_MAX => tokens.finish_value(first, drop),
@@ -150,10 +164,13 @@ impl Condition {
                 let wanted = path.first().and_then(|step| step.parse::<usize>().ok());
                 let rest = &path[usize::from(wanted.is_some())..];
                 for index in 0.. {
+                    if index % 1024 == 0 && clock::now() >= deadline {
+                        return true;
+                    }
                     let Some(item) = tokens.take_item() else { break };
                     if wanted.is_some_and(|wanted| wanted != index) {
                         tokens.finish_value(item, drop);
-                    } else if self.holds_below(item, tokens, rest, depth + 1) {
+                    } else if self.holds_below(item, tokens, rest, depth + 1, deadline) {
                         return true;
                     }
                 }
@@ -163,7 +180,7 @@ impl Condition {
                     let (_colon, field) = (tokens.take(), tokens.take());
                     if string(name).as_deref() != Some(wanted) {
                         tokens.finish_value(field, drop);
-                    } else if self.holds_below(field, tokens, rest, depth + 1) {
+                    } else if self.holds_below(field, tokens, rest, depth + 1, deadline) {
                         return true;
                     }
                 }
@@ -225,8 +242,13 @@ mod tests {
             value: Some(value.into()),
             headers: vec![("trace.id".to_owned(), Some("7".into()))],
         };
-        let matches =
-            |text| Filter::parse(text).unwrap().matches(&record, &DecodedRecord::default());
+        let matches = |text| {
+            Filter::parse(text).unwrap().matches(
+                &record,
+                &DecodedRecord::default(),
+                Nanos(u64::MAX),
+            )
+        };
         for text in [
             "value.id=9007199254740993",
             "value.amount = 10.0000000000000000070 and value.amount < 10.000000000000000008",

@@ -199,7 +199,7 @@ impl Scan<'_> {
             }
             match self.query.selection.apply(record, decoded).await {
                 Ok(matched) => range.matches.extend(matched),
-                Err(why) => self.page.error = Some(why),
+                Err(why) => self.page.undecoded.get_or_insert((0, why)).0 += 1,
             }
         }
         if fetched.is_out_of_range {

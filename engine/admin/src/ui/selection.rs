@@ -4,12 +4,15 @@ use super::filter::Filter;
 use crate::records::decoding::DecodedRecord;
 use client::ConsumedRecord;
 use runtime::blocking;
+use runtime::clock::{self, Nanos};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// A larger record is tested on a thread of its own.
 const INLINE_BYTES_MAX: usize = 128 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The time for the conditions on one such record.
+const FILTER_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// What the content of a record must satisfy.
 pub(super) struct Selection {
@@ -39,22 +42,28 @@ impl Selection {
     ) -> Result<Option<ConsumedRecord>, String> {
         let bytes: usize = fields(&record, &decoded).map(<[u8]>::len).sum();
         let (selection, offset) = (Arc::clone(self), record.offset);
-        let test = move || selection.matches(&record, &decoded).then_some(record);
         if bytes <= INLINE_BYTES_MAX {
-            return Ok(test());
+            return Ok(self.matches(&record, &decoded, Nanos(u64::MAX)).then_some(record));
         }
-        let tested = blocking::on_thread("filter", TIMEOUT, test).await;
-        tested
-            .and_then(|finished| finished.ok_or(std::io::ErrorKind::TimedOut.into()))
-            .map_err(|error| format!("the record at offset {offset} was not searched: {error}"))
+        let test = move || {
+            let deadline = clock::now() + FILTER_TIME_MAX;
+            let matched = selection.matches(&record, &decoded, deadline).then_some(record);
+            (selection.filter.is_empty() || clock::now() < deadline).then_some(matched)
+        };
+        let why = match blocking::on_thread("filter", TIMEOUT, test).await {
+            Ok(Some(Some(matched))) => return Ok(matched),
+            Ok(_) => format!("it exceeds the limit of {FILTER_TIME_MAX:?}"),
+            Err(error) => error.to_string(),
+        };
+        Err(format!("the record at offset {offset} was not searched: {why}"))
     }
 
-    fn matches(&self, record: &ConsumedRecord, decoded: &DecodedRecord) -> bool {
+    fn matches(&self, record: &ConsumedRecord, decoded: &DecodedRecord, deadline: Nanos) -> bool {
         let has_text = self.search.as_ref().is_none_or(|lower_case| {
             fields(record, decoded)
                 .any(|field| String::from_utf8_lossy(field).to_lowercase().contains(lower_case))
         });
-        has_text && self.filter.matches(record, decoded)
+        has_text && self.filter.matches(record, decoded, deadline)
     }
 }
 

@@ -172,6 +172,9 @@ fn schema_in_context(path: &str) -> Option<Value> {
         "/schemas/ids/1?subject=t-value" => schema["subject"] = json!(":.linked:t-value"),
         "/schemas/ids/1" | "/schemas/ids/1?subject=t-key" => {}
         "/schemas/ids/2?subject=t-value" | "/schemas/ids/3" => {}
+        // The registry does not reveal the context of this schema.
+        "/schemas/ids/4?subject=t-value" => {}
+        "/schemas/ids/4" => schema = json!({ "schema": unit("other") }),
         "/schemas/ids/2/subjects?subject=t-value&deleted=true" => {
             schema = json!([":.linked:t-value"])
         }
@@ -187,8 +190,9 @@ fn schema_in_context(path: &str) -> Option<Value> {
 #[test]
 fn schemas_and_references_come_from_the_context_of_the_subject_or_else_the_default_one() {
     let broker =
-        broker_with_values(Some(&framed(1, b"\0")), &[1, 2, 3].map(|id| framed(id, b"\0")));
-    let rows = consume_rows(&broker, &registry(schema_in_context).0);
+        broker_with_values(Some(&framed(1, b"\0")), &[1, 2, 3, 4].map(|id| framed(id, b"\0")));
+    let mut rows = consume_rows(&broker, &registry(schema_in_context).0);
+    assert!(rows.pop().unwrap().to_string().contains("its context is unknown"));
     let column = |name: &str| rows.iter().map(|row| row[name].clone()).collect::<Vec<_>>();
     assert_eq!(column("key_decoded"), ["default"; 3]);
     assert_eq!(column("value_decoded"), ["linked", "linked", "default"]);
