@@ -4,6 +4,7 @@
 //! topic because it has disappeared there.
 
 mod access;
+mod hidden_topics;
 mod metadata_log;
 mod source;
 mod topics;
@@ -69,7 +70,7 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
 }
 
 /// Refreshes the source's metadata, and starts a fetcher for each new source broker. Returns false
-/// if a topic's metadata had an error.
+/// if a topic's metadata or settings had an error.
 async fn refresh(
     shard: &Rc<Shard>,
     settings: &Settings,
@@ -124,5 +125,5 @@ async fn refresh(
         }
     }
     view.update(shard, source);
-    Ok(is_all)
+    Ok(is_all && topics.is_complete(shard))
 }

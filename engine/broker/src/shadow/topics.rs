@@ -1,6 +1,7 @@
 //! Mirrors the source's topics with their IDs and settings. A topic that is deleted at the source
 //! stays on the shadow.
 
+use super::hidden_topics;
 use crate::error::BrokerError;
 use crate::metadata::topics;
 use crate::replication::source::{Source, SourceTopic};
@@ -36,6 +37,10 @@ pub(super) struct Topics {
     settings: BTreeMap<TopicId, SettingValues>,
     settings_at: Option<Nanos>,
     taken_over: Vec<Topic>,
+    /// The topics whose settings the source has not returned, apart from internal topics.
+    unread: BTreeSet<TopicId>,
+    /// The topics that the source's ACLs are known to hide.
+    hidden: BTreeSet<String>,
     /// The unsupported settings that were already logged.
     unknown: BTreeSet<String>,
 }
@@ -47,22 +52,41 @@ impl Topics {
         cluster: &mut Cluster,
         source: &Source,
     ) -> Result<(), BrokerError> {
+        if !self.is_noted || self.taken_over.iter().any(|one| !source.topics.contains_key(&one.id))
+        {
+            self.hidden.extend(hidden_topics::find(cluster, source).await?);
+        }
+        source.topics.values().for_each(|topic| _ = self.hidden.remove(&*topic.name));
         if !self.is_noted {
             record_source(shard, &source.cluster_id).await?;
             self.is_noted = true;
         }
         self.fetch_settings(cluster, source).await?;
+        self.note_unread(source);
+        let image = shard.image();
+        // A default retention must not delete records that the source's setting would keep.
+        let fallback = |id: &TopicId| {
+            let mut stored =
+                image.by_id.get(id).map(|one| one.settings.clone()).unwrap_or_default();
+            for name in
+                ["retention.ms", "retention.bytes"].iter().filter(|_| self.unread.contains(id))
+            {
+                stored.entry((*name).to_owned()).or_insert_with(|| "-1".to_owned());
+            }
+            stored
+        };
         let topic = |(id, topic): (&TopicId, &SourceTopic)| Topic {
             id: *id,
             name: topic.name.clone(),
             partitions: topic.partitions,
-            settings: self.settings.get(id).cloned().unwrap_or_default(),
+            settings: self.settings.get(id).cloned().unwrap_or_else(|| fallback(id)),
         };
         let there: Vec<Topic> = source.topics.iter().map(topic).collect();
         if there == self.taken_over {
             return Ok(());
         }
-        for gone in self.taken_over.iter().filter(|topic| !source.topics.contains_key(&topic.id)) {
+        let absent = self.taken_over.iter().filter(|topic| !source.topics.contains_key(&topic.id));
+        for gone in absent.filter(|topic| !self.hidden.contains(&*topic.name)) {
             info!(
                 "A topic no longer exists at the source; the shadow keeps its data.",
                 topic = gone.name
@@ -74,6 +98,27 @@ impl Topics {
         }
         self.taken_over = there;
         Ok(())
+    }
+
+    /// Whether no missing permission makes the lag too low. An operator may hide a topic on
+    /// purpose, so only one that is partly copied or that holds the group offsets counts.
+    pub(super) fn is_complete(&self, shard: &Shard) -> bool {
+        let counts =
+            |name: &String| name == "__consumer_offsets" || shard.image().topic(name).is_some();
+        self.unread.is_empty() && !self.hidden.iter().any(counts)
+    }
+
+    fn note_unread(&mut self, source: &Source) {
+        let logged = std::mem::take(&mut self.unread);
+        for (id, topic) in &source.topics {
+            let is_unread = !self.settings.contains_key(id) && !topic.name.starts_with("__");
+            if is_unread && self.unread.insert(*id) && !logged.contains(id) {
+                warning!(
+                    "The shadow cannot read the settings of a topic; allow it DescribeConfigs at the source.",
+                    topic = topic.name
+                );
+            }
+        }
     }
 
     /// Fetches the source's topic-level settings, and keeps those that this broker supports.
