@@ -147,8 +147,14 @@ impl Move {
     ) -> Result<(), String> {
         let request = DescribeLogDirsRequest { topics: None, with_health: true };
         let response: DescribeLogDirsResponse = cluster.request_at(address, &request).await?;
-        let is_empty = replicas_in(self.find(&response.results, from)?, false).next().is_none();
-        let from = from.display();
+        let dir = self.find(&response.results, from)?;
+        let (is_empty, from) = (replicas_in(dir, false).next().is_none(), from.display());
+        if let Some((topic, one)) = replicas_in(dir, true).next() {
+            return Err(format!(
+                "{topic}-{} is moving into {from}; move it to its current directory to cancel that",
+                one.partition_index
+            ));
+        }
         match response.offline.first() {
             _ if !is_empty => Err(format!(
                 "{from} received new partitions during the move; run the command again"

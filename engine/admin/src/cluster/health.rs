@@ -57,7 +57,7 @@ async fn checks(cluster: &mut Cluster) -> Result<Vec<Check>, String> {
     let unreachable =
         Vec::from_iter(unreachable.iter().map(|(id, why)| format!("broker {id} ({why})")));
     let mut fenced = fenced_brokers(cluster, &partitions).await?;
-    let is_active = matches!(controller, Controller::Active(_));
+    let is_active = matches!(controller, Controller::Active(..));
     let is_stale = matches!(controller, Controller::Missing(_));
     let of_metadata =
         |check: Check| check.unless_unknown(is_stale.then(|| "the metadata may be stale".into()));
@@ -68,7 +68,7 @@ async fn checks(cluster: &mut Cluster) -> Result<Vec<Check>, String> {
     let responding = format!("{} responding", cluster.nodes().len());
     let remedy = "start or unregister each one";
     let mut checks = vec![
-        controller_check(controller),
+        controller_check(&controller),
         of_metadata(Check::of("fenced-brokers", &fenced, "none".into(), remedy)),
         Check::of("unreachable-brokers", &unreachable, responding, "check process and network"),
     ];
@@ -83,6 +83,21 @@ async fn checks(cluster: &mut Cluster) -> Result<Vec<Check>, String> {
         balance_checks::run(cluster, partitions, unreachable.is_empty()).await.map(of_metadata),
     );
     checks.extend(tiering_check(&disks));
+    if let Controller::Active(_, lagging) = controller {
+        // A combined node is already reported as a broker.
+        let is_broker =
+            |id: &&i32| disks.contains_key(id) || fenced.contains(&format!("broker {id}"));
+        let names = Vec::from_iter(
+            lagging.iter().filter(|id| !is_broker(id)).map(|id| format!("controller {id}")),
+        );
+        let check = Check::of(
+            "lagging-voters",
+            &names,
+            String::new(),
+            "start them before you stop another",
+        );
+        checks.extend((!names.is_empty()).then(|| check.into_warning()));
+    }
     let remedy = "use a principal with the Describe permission on all topics";
     checks
         .extend(hidden.first().map(|_| Check::of("hidden-topics", &hidden, String::new(), remedy)));
@@ -112,9 +127,9 @@ fn tiering_check(responses: &disk_checks::Responses) -> Option<Check> {
     Some(check.unless_unknown(unknown))
 }
 
-fn controller_check(controller: Controller) -> Check {
+fn controller_check(controller: &Controller) -> Check {
     let (affected, detail) = match controller {
-        Controller::Active(id) => (0, format!("node {id} is the active controller")),
+        Controller::Active(id, _) => (0, format!("node {id} is the active controller")),
         Controller::Denied => (1, "this check needs the Describe permission on the cluster".into()),
         Controller::Missing(why) => {
             (1, format!("no active controller: {why}; start a majority of the controllers"))

@@ -18,6 +18,8 @@ use wire::messages::{
 
 /// The timeout of requests to the controller.
 pub(super) const TIMEOUT_MS: i32 = 30_000;
+/// A voter counts as available if it was caught up with the metadata log within this time.
+pub(super) const CURRENT_WITHIN_MS: i64 = 5_000;
 
 /// Returns the cluster ID and the registered brokers, including fenced brokers if the cluster
 /// reports them.
@@ -74,7 +76,8 @@ pub(super) async fn min_isr_by_topic<'p>(
     partitions: impl Iterator<Item = &'p Partition>,
 ) -> Result<BTreeMap<String, usize>, String> {
     let topics = partitions.map(|(topic, _)| topic.clone()).collect();
-    let reported = config::of_topics(cluster, topics, "min.insync.replicas").await?;
+    let reported = config::of_topics(cluster, topics, "min.insync.replicas").await;
+    let reported = reported.map_err(|why| format!("DescribeConfigs failed: {why}"))?;
     let parse = |(topic, min): (String, String)| match min.parse() {
         Ok(min) => Ok((topic, min)),
         Err(_) => Err(format!("{topic}: the broker reports min.insync.replicas={min:?}")),
@@ -125,6 +128,14 @@ pub(super) async fn quorum(
 /// timestamps.
 pub(super) fn now_ms(quorum: &DescribedQuorumPartition) -> i64 {
     quorum.current_voters.iter().map(|one| one.last_caught_up_timestamp).max().unwrap_or(-1)
+}
+
+/// The voters that have not been caught up with the metadata log for some seconds.
+pub(super) fn lagging_voters(quorum: &DescribedQuorumPartition) -> impl Iterator<Item = i32> {
+    let since_ms = now_ms(quorum) - CURRENT_WITHIN_MS;
+    let lagging =
+        quorum.current_voters.iter().filter(move |one| one.last_caught_up_timestamp < since_ms);
+    lagging.map(|one| one.replica_id)
 }
 
 /// Returns the partitions whose ISR is too small for `acks=all`.

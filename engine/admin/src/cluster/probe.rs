@@ -4,6 +4,7 @@
 //! shows that the metadata is current. A broker retries such a request for a long time when the
 //! quorum is lost, so each probe has its own connection and a short limit.
 
+use super::known::lagging_voters;
 use crate::view::warn;
 use client::{Connection, Settings, within};
 use model::ErrorCode;
@@ -17,8 +18,9 @@ const DEFAULT_LIMIT: Duration = Duration::from_secs(3);
 
 /// What a broker's response shows about the controller.
 pub(super) enum Controller {
-    /// The node id of the active controller. A standalone broker is its own controller.
-    Active(i32),
+    /// The node id of the active controller, and the voters that lag behind it. A standalone broker
+    /// is its own controller.
+    Active(i32, Vec<i32>),
     /// The ACLs deny DescribeQuorum.
     Denied,
     /// The reason why no active controller is known.
@@ -42,10 +44,12 @@ pub(super) async fn controller(address: &str, settings: &Settings) -> Controller
 
 async fn query_controller(address: &str, settings: &Settings) -> Result<Controller, String> {
     let mut connection = Connection::open(address, settings).await?;
+    let mut lagging = Vec::new();
     let (error_code, leader_id) = if connection.version(ApiKey::DescribeQuorum, i16::MAX).is_ok() {
         let response: DescribeQuorumResponse =
             connection.request(&DescribeQuorumRequest::of_metadata()).await?;
         let quorum = response.metadata().filter(|_| response.error_code == 0);
+        lagging.extend(quorum.into_iter().flat_map(lagging_voters));
         quorum.map_or((response.error_code, -1), |quorum| (quorum.error_code, quorum.leader_id))
     } else {
         // Kafka with ZooKeeper names its controller in the metadata.
@@ -53,7 +57,7 @@ async fn query_controller(address: &str, settings: &Settings) -> Result<Controll
         (0, connection.request::<_, MetadataResponse>(&request).await?.controller_id)
     };
     match ErrorCode::from_code(error_code) {
-        ErrorCode::None if leader_id >= 0 => Ok(Controller::Active(leader_id)),
+        ErrorCode::None if leader_id >= 0 => Ok(Controller::Active(leader_id, lagging)),
         ErrorCode::None => Err("the broker knows no controller".to_owned()),
         ErrorCode::ClusterAuthorizationFailed => Ok(Controller::Denied),
         error => Err(format!("DescribeQuorum failed with {}", error.name())),

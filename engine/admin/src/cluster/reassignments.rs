@@ -147,11 +147,10 @@ pub(super) async fn ongoing(
     let request = ListPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics: None };
     let response: ListPartitionReassignmentsResponse = cluster.request_controller(&request).await?;
     if response.error_code != 0 {
-        return Err(format_error(
-            "reassign",
-            response.error_code,
-            response.error_message.as_deref(),
-        ));
+        let is_denied = response.error_code == ErrorCode::ClusterAuthorizationFailed.code();
+        let denial = is_denied.then_some("this requires the Describe permission on the cluster");
+        let message = denial.or(response.error_message.as_deref());
+        return Err(format_error("reassign", response.error_code, message));
     }
     let mut found = BTreeMap::new();
     for topic in response.topics {

@@ -3,8 +3,8 @@
 
 use super::evidence::{Evidence, Reasons};
 use super::known::{
-    describe_quorum, effective_min_isr, min_isr_by_topic, now_ms, out_of_sync_replicas, print_note,
-    registered,
+    CURRENT_WITHIN_MS, describe_quorum, effective_min_isr, min_isr_by_topic, now_ms,
+    out_of_sync_replicas, print_note, registered,
 };
 use super::reassignments;
 use crate::failures::join_failures;
@@ -19,8 +19,6 @@ use std::time::Duration;
 use wire::messages::{DescribedQuorumPartition, MetadataPartition, QuorumReplica};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A voter counts as available if it was caught up with the metadata log within this time.
-const CURRENT_WITHIN_MS: i64 = 5_000;
 /// The number of polls, and the pause before each, while waiting for voters to fetch. A live voter
 /// fetches twice per second.
 const VOTER_FETCH_POLLS: (u32, Duration) = (30, Duration::from_millis(100));

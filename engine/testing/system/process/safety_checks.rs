@@ -4,7 +4,7 @@
 //! Nodes 1 to 3 are brokers and controllers. Broker 4 is drained, and broker 5 is also stopped.
 
 use crate::common::{small_broker, temporary};
-use crate::produce_consume::{Running, text};
+use crate::produce_consume::{Running, failure, text};
 use runtime::fs::TemporaryDir;
 use std::io::{BufRead as _, BufReader};
 use testkit::{Cluster, eventually, free_address};
@@ -191,7 +191,11 @@ fn every_safety_check_fails_and_names_the_cause_if_it_cannot_see_everything() {
     site.retry("cluster restart-check 1");
 
     site.cluster.nodes[1].process().signal("STOP").unwrap();
-    site.expect_failures(HungBroker, "ops", &["broker 2", "[2] do not respond"]);
+    site.expect_failures(
+        HungBroker,
+        "ops",
+        &["broker 2", "[2] do not respond", &site.cluster.nodes[1].address],
+    );
     site.cluster.nodes[1].process().signal("CONT").unwrap();
     // Without a fault, each check passes. The cluster is healthy once broker 5 is unregistered.
     CHECKS[1..].iter().chain(&CHECKS[..1]).for_each(|(check, _)| site.retry(check));
@@ -204,4 +208,56 @@ fn every_cluster_command_is_a_listed_safety_check_or_allows_nothing() {
     let names = commands.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     let is_check = |name| CHECKS.iter().any(|(check, _)| check.split(' ').nth(1) == Some(name));
     assert_eq!(Vec::from_iter(names.filter(|name| !name.is_empty() && !is_check(*name))), OTHERS);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn shadow_reports_lag_and_keeps_all_records_while_it_cannot_read_the_settings_of_a_topic() {
+    let flags =
+        ["--authorizer.class.name=StandardAuthorizer", "--allow.everyone.if.no.acl.found=true"];
+    let source = small_broker(&flags).start();
+    for command in [
+        "topic create kept -p 1 -c retention.ms=31536000000",
+        "topic create payroll -p 1",
+        "acl allow User:ANONYMOUS read --topic kept",
+        "acl allow User:other read --topic payroll",
+    ] {
+        text(&source.address, command, "");
+    }
+    let more = [
+        "--weir.shadow.of",
+        &source.address,
+        "--super.users=User:ANONYMOUS",
+        "--weir.metrics.listen",
+        &free_address(),
+    ];
+    let shadow = small_broker(&flags).args(more).start();
+    shadow.wait_for_log(&["hide topics", "payroll"]);
+    shadow.wait_for_log(&["Started replicating"]);
+    let has_retention = |ms| {
+        let settings = text(&shadow.address, "config describe topic kept", "");
+        settings.lines().any(|line| line.split_whitespace().take(2).eq(["retention.ms", ms]))
+    };
+    let is_complete = || shadow.metrics().contains("\nweir_shadow_lag_records 0\n");
+    assert!(has_retention("-1") && !is_complete());
+    text(&source.address, "acl allow User:ANONYMOUS all --topic kept", "");
+    eventually("the settings are copied", || has_retention("31536000000") && is_complete());
+    text(&source.address, "acl deny User:ANONYMOUS all --topic kept", "");
+    shadow.wait_for_log(&["hide topics", "kept"]);
+    eventually("the hidden topic counts as lag", || !is_complete());
+}
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn directory_is_not_reported_as_emptied_while_a_partition_moves_into_it() {
+    let dir = temporary();
+    let [a, b] = ["a", "b"].map(|name| dir.path().join(name).display().to_string());
+    let broker = small_broker(&[]).log_dirs(format!("{a},{b}")).start();
+    let (at, empty_b) = (&broker.address, format!("cluster move 1 {a} --from {b} --wait"));
+    text(at, "topic create t -p 1", "");
+    text(at, "produce t", &("x".repeat(100_000) + "\n").repeat(100));
+    text(at, &empty_b, "");
+    text(at, "config set broker 1 replica.alter.log.dirs.io.max.bytes.per.second=1000", "");
+    text(at, &format!("cluster move 1 {b} --topic t"), "");
+    assert!(failure(at, &empty_b, "").contains("is moving into"));
 }

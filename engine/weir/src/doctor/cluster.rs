@@ -141,7 +141,7 @@ impl Probe<'_> {
         let configs = describe_configs(RESOURCE_BROKER, [id.to_string()], None);
         let configs =
             self.request::<_, DescribeConfigsResponse>(&address, &configs, self.finish_by);
-        let dirs = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
+        let dirs = DescribeLogDirsRequest { topics: Some(Vec::new()), with_health: true };
         let dirs = self.request::<_, DescribeLogDirsResponse>(&address, &dirs, self.finish_by);
         let (configs, dirs) = runtime::both(configs, dirs).await;
         let result = match configs {

@@ -165,7 +165,19 @@ pub(super) fn directories(
         Check::ok(NAME, value)
     };
     match response {
-        Ok(response) => response.results.iter().map(check).collect(),
+        Ok(response) => {
+            let hidden =
+                response.hidden.iter().find(|one| one.brokers.contains(&id)).map(|topic| {
+                    let value =
+                        format!("the ACLs hide topics of broker {id}, such as {}", topic.name);
+                    Check::warn(
+                        "cluster.partitions",
+                        value,
+                        "allow this principal Describe on all topics",
+                    )
+                });
+            response.results.iter().map(check).chain(hidden).collect()
+        }
         Err(why) => vec![unknown(NAME, &format!("the log directories of broker {id}"), &why)],
     }
 }

@@ -121,13 +121,15 @@ fn check_visible(evidence: &Evidence, is_leaving: impl Fn(i32) -> bool) -> Resul
 }
 
 /// Warns of the partitions that a plan must leave on a drained broker, because they have no leader.
-fn warn_of_offline(seen: &Observation, is_leaving: impl Fn(i32) -> bool) {
+/// Returns whether there are any.
+fn warn_of_offline(seen: &Observation, is_leaving: impl Fn(i32) -> bool) -> bool {
     let offline = seen.partitions.iter().filter(|(_, one)| one.leader_id < 0);
     let stuck = offline.filter(|(_, one)| one.replica_nodes.iter().any(|id| is_leaving(*id)));
     let names = Vec::from_iter(stuck.map(|((topic, index), _)| format!("{topic}-{index}")));
     if !names.is_empty() {
         warn(&format!("the plan cannot drain these offline partitions: {}", some_of(names.iter())));
     }
+    !names.is_empty()
 }
 
 /// The assignments that balance these topics, or all, over the brokers in `ids`.
@@ -226,8 +228,8 @@ pub(crate) async fn run(
         if !args.execute {
             let evidence = Evidence::gather(cluster).await?;
             check_visible(&evidence, |id| args.without.contains(&id) || seen.is_cordoned(id))?;
-            warn_of_offline(&seen, |id| args.without.contains(&id));
-            if plan.changes.is_empty() && in_progress == 0 && !args.without.is_empty() {
+            let is_stuck = warn_of_offline(&seen, |id| args.without.contains(&id));
+            if is_stuck || plan.changes.is_empty() && in_progress == 0 && !args.without.is_empty() {
                 evidence.check_drained(&args.without)?;
             }
             say(
