@@ -2,8 +2,8 @@
 //! racks, load and a lost broker.
 
 use crate::cluster_health::health;
-use crate::common::BrokerExt;
-use crate::produce_consume::{Running, rows, text};
+use crate::common::{BrokerExt, start_broker};
+use crate::produce_consume::{Running, failure, rows, text};
 use crate::three_nodes::three_nodes;
 use serde_json::{Value, json};
 use testkit::eventually;
@@ -124,4 +124,18 @@ fn produce_that_waits_while_its_topic_is_deleted_gets_no_storage_error() {
     text(&cluster.nodes[controller].address, "topic delete t", "");
     let error = client.read_produce_response().unwrap()[0].1;
     assert_eq!(error, model::ErrorCode::NotLeaderOrFollower as i16);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn watcher_rewrites_its_heartbeat_file_between_rounds_and_refuses_an_unwritable_one() {
+    let broker = start_broker(&[]);
+    let file = broker.home().join("heartbeat");
+    let watch =
+        format!("cluster balance --watch --interval 1h --heartbeat-file {}", file.display());
+    assert!(failure(&broker.address, &format!("{watch}/file"), "").contains("heartbeat file"));
+    let _watcher = Running::start(&broker.address, &watch);
+    for _ in 0..2 {
+        eventually("the file is written", || std::fs::remove_file(&file).is_ok());
+    }
 }

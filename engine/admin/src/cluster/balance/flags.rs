@@ -2,6 +2,7 @@
 
 use crate::units;
 use clap::Args;
+use std::path::PathBuf;
 use std::time::Duration;
 
 #[derive(Args)]
@@ -28,6 +29,10 @@ pub(crate) struct Balance {
     /// 30m)
     #[arg(long, requires = "watch", value_name = "DURATION", value_parser = units::timeout)]
     pub(super) replace_after: Option<Duration>,
+    /// With --watch, rewrite this file at least every 30s while the watcher reaches the cluster and
+    /// lacks no permission, so that a probe can check its age
+    #[arg(long, requires = "watch", value_name = "PATH")]
+    pub(super) heartbeat_file: Option<PathBuf>,
 }
 
 /// The flags that change replication factors.

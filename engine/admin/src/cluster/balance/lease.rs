@@ -1,6 +1,7 @@
 //! Elects one active watcher. All watchers join one group, and only the group's leader moves
 //! replicas. The group has no offsets, so the coordinator forgets it once it is empty.
 
+use super::heartbeat::is_denial;
 use crate::failures::format_error;
 use client::{Cluster, Membership};
 use model::ErrorCode;
@@ -30,6 +31,8 @@ pub(super) struct Lease {
     obstacle: RefCell<String>,
     /// The attempts to join that have failed since the last heartbeat.
     failures: Cell<u32>,
+    /// Whether the ACLs have denied the last attempt.
+    is_denied: Cell<bool>,
 }
 
 fn joining() -> String {
@@ -44,6 +47,7 @@ impl Lease {
             held_until: Cell::default(),
             obstacle: RefCell::new(joining()),
             failures: Cell::default(),
+            is_denied: Cell::default(),
         }
     }
 
@@ -58,12 +62,17 @@ impl Lease {
         self.failures.get() > QUIET_FAILURES
     }
 
+    pub(super) fn is_denied(&self) -> bool {
+        self.is_denied.get()
+    }
+
     /// Stays in the group until it is cancelled.
     pub(super) async fn hold(&self, cluster: &mut Cluster) {
         loop {
             let outcome = self.join_and_stay(cluster).await;
             self.held_until.set(None);
             if let Err(why) = outcome {
+                self.is_denied.set(is_denial(&why));
                 self.failures.set(self.failures.get().saturating_add(1));
                 if self.is_failing() {
                     self.obstacle.replace(format!(
@@ -115,6 +124,7 @@ impl Lease {
             code = cluster.request_at::<_, HeartbeatResponse>(&address, &request).await?.error_code;
             if code == 0 {
                 self.failures.set(0);
+                self.is_denied.set(false);
                 self.held_until.set(is_leader.then(|| sent_at + LEASE));
                 timer::sleep(HEARTBEAT_INTERVAL).await;
             }

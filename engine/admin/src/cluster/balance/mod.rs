@@ -3,6 +3,7 @@
 
 mod absences;
 mod flags;
+mod heartbeat;
 pub(super) mod history;
 mod lease;
 mod moves;

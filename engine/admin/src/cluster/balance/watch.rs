@@ -3,6 +3,7 @@
 
 use super::absences::Absences;
 use super::flags::Balance;
+use super::heartbeat::{self, Heartbeat};
 use super::history::History;
 use super::lease::Lease;
 use super::moves;
@@ -18,6 +19,7 @@ use crate::offsets::Partition;
 use crate::view::{Format, print_json_text, print_line};
 use balancer::{Batch, Mobility, Role, Shortfall};
 use client::{Cluster, Settings};
+use model::ErrorCode;
 use model::calendar::format_rfc3339;
 use runtime::process::StopSignals;
 use runtime::{clock, timer};
@@ -85,6 +87,7 @@ enum Pace {
 struct Watcher<'w> {
     args: &'w Balance,
     lease: &'w Lease,
+    heartbeat: &'w Heartbeat,
     log: Log,
     history: History,
     absences: Absences,
@@ -104,11 +107,14 @@ pub(crate) async fn run(
     settings: &Settings,
     format: Format,
 ) -> Result<(), String> {
+    args.heartbeat_file.as_deref().map_or(Ok(()), heartbeat::check_writable)?;
+    let heartbeat = Heartbeat::default();
     let signals = StopSignals::listen().map_err(|error| error.to_string())?;
     let (lease, interval) = (Lease::new(), args.interval.unwrap_or(INTERVAL));
     let mut watcher = Watcher {
         args,
         lease: &lease,
+        heartbeat: &heartbeat,
         log: Log { format, previous: BTreeSet::new(), current: BTreeSet::new() },
         history: History::default(),
         absences: Absences::new(interval, args.replace_after.unwrap_or(REPLACE_AFTER)),
@@ -130,6 +136,12 @@ pub(crate) async fn run(
         runtime::both(lease.hold(group.insert(for_group)), watcher.watch(&mut cluster, interval))
             .await;
     };
+    let beat = async {
+        if let Some(path) = &args.heartbeat_file {
+            heartbeat.keep_writing(path, (bootstrap, settings), || !lease.is_denied()).await;
+        }
+    };
+    let work = async { _ = runtime::both(work, beat).await };
     runtime::race(work, async { _ = signals.wait().await }).await;
     if let Some(cluster) = &mut group {
         lease.leave(cluster).await;
@@ -142,7 +154,10 @@ impl Watcher<'_> {
     async fn watch(&mut self, cluster: &mut Cluster, interval: Duration) {
         loop {
             let started = clock::now();
-            let pace = self.round(cluster).await.unwrap_or_else(|why| {
+            self.heartbeat.start_round(started);
+            let outcome = self.round(cluster).await;
+            self.heartbeat.end_round(outcome.as_ref().err().map(String::as_str));
+            let pace = outcome.unwrap_or_else(|why| {
                 self.log.failure(&why);
                 Pace::Idle
             });
@@ -161,7 +176,11 @@ impl Watcher<'_> {
     async fn round(&mut self, cluster: &mut Cluster) -> Result<Pace, String> {
         let seen = Observation::take(cluster, &[]).await?;
         if seen.disks.is_empty() {
-            return Err("the brokers do not report their log directories; the watcher needs the Describe permission on the cluster".to_owned());
+            return Err(failures::format_error(
+                "the brokers do not report their log directories",
+                ErrorCode::ClusterAuthorizationFailed.code(),
+                Some("the watcher needs the Describe permission on the cluster"),
+            ));
         }
         self.history.record(clock::now(), seen.sizes());
         self.absences.record(clock::now(), &seen.missing_brokers());
