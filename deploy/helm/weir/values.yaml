@@ -17,7 +17,7 @@ image:
   # The names of Secrets with registry credentials.
   pullSecrets: []
 
-# Broker settings, such as `num.partitions: 6`. They are stored in a ConfigMap, so the chart
+# Broker settings, such as `num.partitions: 6`. They are part of the pod template, so the chart
 # refuses secrets here, and also the settings that it manages itself.
 settings: {}
 # Broker settings whose values are in Secrets, such as

@@ -48,9 +48,9 @@
   {{- if regexMatch $security (lower $name) -}}
     {{- fail (printf "settings: %s is a secret or a security setting that the chart manages; use the values tls and sasl" $name) -}}
   {{- else if regexMatch $secret (lower $name | replace "_" "." | replace "-" ".") -}}
-    {{- fail (printf "settings: %s is a secret, which a ConfigMap would expose; move it to secretSettings" $name) -}}
+    {{- fail (printf "settings: %s is a secret, which the pods would expose; move it to secretSettings" $name) -}}
   {{- else if regexMatch `^([a-zA-Z0-9]+://)?[^/@:]+:[^@]+@` (toString $value) -}}
-    {{- fail (printf "settings: %s has a password, which a ConfigMap would expose; move it to secretSettings" $name) -}}
+    {{- fail (printf "settings: %s has a password, which the pods would expose; move it to secretSettings" $name) -}}
   {{- else if and (eq $name "weir.remote.storage.ca.file") ($.Values.objectStore).caSecret -}}
     {{- fail (printf "settings: objectStore.caSecret sets %s; remove it" $name) -}}
   {{- else if regexMatch $managed (lower $name) -}}

@@ -9,15 +9,17 @@ metadata:
     weir/controllers: {{ include "weir.controllers" . | quote }}
     {{- with .Values.podLabels }}{{ toYaml . | nindent 4 }}{{ end }}
   annotations:
-    weir/config-checksum: {{ include (print .Template.BasePath "/configmap.yaml") . | sha256sum | quote }}
+    {{- /* Each pod carries its files, so an upgrade cannot change them for a pod of an earlier revision. */}}
+    weir/start.sh: | {{- .Files.Get "files/start.sh" | trim | nindent 6 }}
+    weir/server.properties: | {{- include "weir.serverProperties" . | nindent 6 }}
+    weir/client.properties: | {{- include "weir.clientProperties" . | nindent 6 }}
     {{- with .Values.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
   # A Service named kafka would otherwise add KAFKA_* variables, which the broker reads.
   enableServiceLinks: false
   automountServiceAccountToken: false
-  {{- with include "weir.serviceAccount" . }}
-  serviceAccountName: {{ quote . }}
-  {{- end }}
+  {{- /* Kubernetes would restore an omitted name from its deprecated alias, serviceAccount. */}}
+  serviceAccountName: {{ include "weir.serviceAccount" . | default "default" | quote }}
   terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
   securityContext:
     runAsNonRoot: true
@@ -198,8 +200,7 @@ spec:
     - name: tail
       emptyDir: {medium: Memory}
     - name: config
-      configMap:
-        name: {{ include "weir.name" . }}
+      {{- include "weir.annotationVolume" (list "start.sh" "server.properties" "client.properties") | nindent 6 }}
     {{- with .Values.tls.existingSecret }}
     - name: tls
       secret:
@@ -219,5 +220,14 @@ spec:
           {{- range concat (list "node" "admin") $.Values.sasl.plainUsers }}
           - {key: {{ . }}-password, path: {{ . }}-password}
           {{- end }}
+    {{- end }}
+{{- end -}}
+
+{{/* The source of a volume with the pod's annotations weir/NAME as files. The argument lists the names. */}}
+{{- define "weir.annotationVolume" -}}
+downwardAPI:
+  items:
+    {{- range . }}
+    - {path: {{ . }}, fieldRef: {fieldPath: "metadata.annotations['weir/{{ . }}']"}}
     {{- end }}
 {{- end -}}

@@ -67,10 +67,7 @@ sasl.password={{ include "weir.password" "admin" }}
 {{- end }}
 {{- end -}}
 
-{{/*
-The flags that depend on the size of the quorum. They belong to the StatefulSet and not to the
-ConfigMap, so that an upgrade which Kubernetes rejects leaves them as they were.
-*/}}
+{{/* The flags that depend on the size of the quorum. */}}
 {{- define "weir.quorumFlags" -}}
 {{- $controllers := int (include "weir.controllers" .) -}}
 {{- $servers := list -}}

@@ -17,7 +17,7 @@ spec:
     metadata:
       labels: {{- merge (deepCopy $labels) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       annotations:
-        weir/config-checksum: {{ include "weir.clientProperties" . | sha256sum | quote }}
+        weir/client.properties: | {{- include "weir.clientProperties" . | nindent 10 }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       enableServiceLinks: false
@@ -74,8 +74,7 @@ spec:
             {{- end }}
       volumes:
         - name: config
-          configMap:
-            name: {{ include "weir.name" . }}
+          {{- include "weir.annotationVolume" (list "client.properties") | nindent 10 }}
         {{- with .Values.tls.existingSecret }}
         - name: tls
           secret:

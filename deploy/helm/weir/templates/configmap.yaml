@@ -1,11 +1,17 @@
-# The start script and the configuration that all pods share. It holds no secret.
+{{- include "weir.readInstalled" . }}
+{{- $isMounted := false }}
+{{- range .installed.templates }}
+  {{- $isMounted = or $isMounted (not (dig "metadata" "annotations" "weir/start.sh" "" .)) }}
+{{- end }}
+{{- if $isMounted }}
+{{- with lookup "v1" "ConfigMap" .Release.Namespace (include "weir.name" .) }}
+# The pods of earlier charts mount this ConfigMap. It stays unchanged until an upgrade finds none of them.
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "weir.name" . }}
-  namespace: {{ .Release.Namespace | quote }}
-  labels: {{- include "weir.labels" . | nindent 4 }}
-data:
-  start.sh: | {{- .Files.Get "files/start.sh" | trim | nindent 4 }}
-  server.properties: | {{- include "weir.serverProperties" . | nindent 4 }}
-  client.properties: | {{- include "weir.clientProperties" . | nindent 4 }}
+  name: {{ .metadata.name }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{- include "weir.labels" $ | nindent 4 }}
+data: {{- toYaml .data | nindent 2 }}
+{{- end }}
+{{- end }}

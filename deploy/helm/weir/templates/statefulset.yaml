@@ -9,6 +9,9 @@ metadata:
   name: {{ include "weir.name" . }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "weir.labels" . | nindent 4 }}
+  annotations:
+    weir/replicas: {{ int .Values.replicas | quote }}
+    weir/template-checksum: {{ include "weir.podTemplate" . | sha256sum | quote }}
 spec:
   replicas: {{ int .Values.replicas }}
   serviceName: {{ include "weir.name" . }}-headless
