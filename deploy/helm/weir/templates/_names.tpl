@@ -17,6 +17,14 @@
 {{- end -}}
 {{- end -}}
 
+{{/* The addresses of the controllers' pods. The arguments are the root and a port. */}}
+{{- define "weir.controllerAddresses" -}}
+{{- $root := first . -}}
+{{- range until (int (include "weir.controllers" $root)) -}}
+{{ if . }},{{ end }}{{ include "weir.name" $root }}-{{ . }}.{{ include "weir.podDomain" $root }}:{{ last $ }}
+{{- end -}}
+{{- end -}}
+
 {{- define "weir.selector" -}}
 app.kubernetes.io/name: weir
 app.kubernetes.io/instance: {{ .Release.Name | quote }}

@@ -70,11 +70,7 @@ sasl.password={{ include "weir.password" "admin" }}
 {{/* The flags that depend on the size of the quorum. */}}
 {{- define "weir.quorumFlags" -}}
 {{- $controllers := int (include "weir.controllers" .) -}}
-{{- $servers := list -}}
-{{- range until $controllers -}}
-  {{- $servers = append $servers (printf "%s-%d.%s:9093" (include "weir.name" $) . (include "weir.podDomain" $)) -}}
-{{- end -}}
-- --controller.quorum.bootstrap.servers={{ join "," $servers }}
+- --controller.quorum.bootstrap.servers={{ include "weir.controllerAddresses" (list . 9093) }}
 {{- range list "default" "offsets.topic" "transaction.state.log" "share.coordinator.state.topic" }}
 {{- if not (hasKey $.Values.settings (printf "%s.replication.factor" .)) }}
 - --{{ . }}.replication.factor={{ min 3 $controllers }}

@@ -41,7 +41,17 @@ spec:
         - name: balancer
           image: {{ include "weir.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          command: [weir, cluster, balance, --watch]
+          command:
+            - /bin/sh
+            - -ec
+            - |
+              # The probes always pass for an earlier image, which writes no heartbeat.
+              case $(weir cluster balance --help) in
+                *--heartbeat-file*) set -- --heartbeat-file=/run/weir/heartbeat "$@" ;;
+                *) touch /run/weir/unsupported ;;
+              esac
+              exec weir cluster balance --watch "$@"
+            - balancer
           args:
             - --replace-after={{ .Values.balancer.replaceAfter | default "30m" }}
             {{- with .Values.balancer.throttle }}
@@ -49,13 +59,19 @@ spec:
             {{- end }}
           env:
             - name: WEIR_BOOTSTRAP_SERVER
-              {{- $servers := list }}
-              {{- range until (int (include "weir.controllers" .)) }}
-                {{- $servers = append $servers (printf "%s-%d.%s:9092" (include "weir.name" $) . (include "weir.podDomain" $)) }}
-              {{- end }}
-              value: {{ join "," $servers }}
+              value: {{ include "weir.controllerAddresses" (list . 9092) }}
             - name: WEIR_COMMAND_CONFIG
               value: /etc/weir/config/client.properties
+          # The pod is not ready after a minute without a heartbeat, and restarts five minutes later.
+          {{- range $probe, $failures := dict "readinessProbe" 1 "livenessProbe" 30 }}
+          {{ $probe }}:
+            exec:
+              command: [/bin/sh, -c, 'find /run/weir -name unsupported -o -name heartbeat -mmin -1 | grep -q .']
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: {{ $failures }}
+          {{- end }}
+          terminationMessagePolicy: FallbackToLogsOnError
           resources:
             requests: {cpu: 10m, memory: 64Mi}
             limits: {memory: 1Gi}
@@ -65,6 +81,7 @@ spec:
             capabilities:
               drop: [ALL]
           volumeMounts:
+            - {name: run, mountPath: /run/weir}
             - {name: config, mountPath: /etc/weir/config, readOnly: true}
             {{- if .Values.tls.existingSecret }}
             - {name: tls, mountPath: /etc/weir/tls, readOnly: true}
@@ -73,6 +90,8 @@ spec:
             - {name: sasl, mountPath: /etc/weir/sasl, readOnly: true}
             {{- end }}
       volumes:
+        - name: run
+          emptyDir: {medium: Memory}
         - name: config
           {{- include "weir.annotationVolume" (list "client.properties") | nindent 10 }}
         {{- with .Values.tls.existingSecret }}
