@@ -7,6 +7,9 @@ replicas: 3
 controllers: auto
 # Set this for the one upgrade that lowers replicas, after you have drained the removed brokers.
 brokersAreDrained: false
+# The changes that you accept although they can weaken security or interrupt clients. A refused upgrade
+# prints the entries, as VALUE@REVISION. An entry applies only to that revision of the release.
+confirmChanges: []
 
 image:
   # Weir has no published image. Push yours to a registry that the cluster can reach.

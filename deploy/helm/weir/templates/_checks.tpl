@@ -1,4 +1,4 @@
-{{/* Refusals that compare values with each other or with the installed release, or that need a remedy. */}}
+{{/* Refusals that compare values with each other, or that need a remedy. */}}
 
 {{- define "weir.checkValues" -}}
 {{- $name := include "weir.name" . -}}
@@ -22,6 +22,12 @@
 {{- $store := get (.Values.settings | default dict) "weir.remote.storage.url" | toString -}}
 {{- if and (or (.Values.objectStore).existingSecret (.Values.objectStore).caSecret) (not (hasPrefix "s3://" $store)) -}}
   {{- fail "objectStore needs a bucket; add weir.remote.storage.url: s3://BUCKET/PREFIX to settings" -}}
+{{- end -}}
+{{- range $resource, $request := .Values.resources.requests -}}
+  {{- $limit := get $.Values.resources.limits $resource -}}
+  {{- if and $limit (gt (include "weir.quantity" $request | float64) (include "weir.quantity" $limit | float64)) -}}
+    {{- fail (printf "resources.requests.%s exceeds resources.limits.%[1]s; lower the request, or raise the limit" $resource) -}}
+  {{- end -}}
 {{- end -}}
 {{- if and (.Values.serviceAccount).annotations (not .Values.serviceAccount.create) -}}
   {{- fail "the chart annotates only an account that it creates; set serviceAccount.create=true" -}}
@@ -96,21 +102,6 @@
     {{- fail (printf "env: %s would bypass the chart's checks; use settings or secretSettings" .name) -}}
   {{- else if and .value (or (regexMatch `(SECRET|PASSWORD|TOKEN)(_ACCESS_KEY)?$` (upper .name)) (regexMatch `(?i)password=|^([a-z0-9]+://)?[^/@:]+:[^@]+@` .value)) -}}
     {{- fail (printf "env: %s has a secret, which the StatefulSet would expose; use valueFrom.secretKeyRef" .name) -}}
-  {{- end -}}
-{{- end -}}
-{{- end -}}
-
-{{/* `helm template` finds no installed release. The selector and files/start.sh then protect the quorum. */}}
-{{- define "weir.checkUpgrade" -}}
-{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "weir.name" .) -}}
-{{- if $installed -}}
-  {{- $controllers := include "weir.controllers" . -}}
-  {{- $before := dig "spec" "selector" "matchLabels" "weir/controllers" $controllers $installed -}}
-  {{- if ne $before $controllers -}}
-    {{- fail (printf "the installed cluster has controllers=%s, and these values would change that to %s; restore replicas and controllers, or install a new release and migrate to it" $before $controllers) -}}
-  {{- end -}}
-  {{- if and (lt (int .Values.replicas) (int $installed.spec.replicas)) (not .Values.brokersAreDrained) -}}
-    {{- fail (printf "these values remove the brokers with ids from %d; drain each with `weir cluster balance --without ID --execute`, and then set brokersAreDrained=true" (int .Values.replicas)) -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -66,3 +66,10 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- define "weir.image" -}}
 {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
 {{- end -}}
+
+{{/* The number that a quantity such as 500m or 1.5Gi stands for. */}}
+{{- define "weir.quantity" -}}
+{{- $units := dict "" 1 "m" 0.001 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 -}}
+{{- $number := regexFind `^[0-9.]+` (toString .) -}}
+{{- mulf $number (get $units (trimPrefix $number (toString .))) | printf "%.3f" -}}
+{{- end -}}

@@ -11,6 +11,8 @@ metadata:
   labels: {{- include "weir.labels" . | nindent 4 }}
   annotations:
     weir/replicas: {{ int .Values.replicas | quote }}
+    {{- $rack := include "weir.rack" . | fromYaml }}
+    weir/has-cluster-role: {{ and $rack.enabled $rack.createClusterRole | quote }}
     weir/template-checksum: {{ include "weir.podTemplate" . | sha256sum | quote }}
 spec:
   replicas: {{ int .Values.replicas }}
