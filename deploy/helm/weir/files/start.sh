@@ -41,6 +41,24 @@ for file in /etc/weir/sasl/*-password; do
   esac
 done
 
+# The chart cannot check a rollback, a new installation on kept volumes, or `helm template`.
+# The volume therefore records the protections under which it was used.
+for protection in tls sasl; do
+  marker=$volume/.requires-$protection
+  if [ -d "/etc/weir/$protection" ]; then
+    # A node must start on a full volume too.
+    [ -e "$marker" ] || touch "$marker" || true
+  elif [ -e "$marker" ]; then
+    case ${CONFIRMED_REMOVALS-} in
+      *"$protection"*) rm "$marker" ;;
+      *)
+        refuse "the volume of $POD_NAME belongs to a cluster with $protection.existingSecret; restore that value," \
+          "or add $protection.existingSecret@N to confirmChanges, where N is the release's next revision (1 for helm template)"
+        ;;
+    esac
+  fi
+done
+
 case $POD_IP in
   *:*) any='[::]' ;;
   *) any=0.0.0.0 ;;

@@ -91,6 +91,14 @@ spec:
           value: {{ include "weir.podDomain" . }}
         - name: CONTROLLERS
           value: {{ include "weir.controllers" . | quote }}
+        {{- $removals := list }}
+        {{- range list "tls" "sasl" }}
+          {{- $isConfirmed := has (printf "%s.existingSecret@%d" . $.Release.Revision) ($.Values.confirmChanges | default list) }}
+          {{- if and $isConfirmed (not (get $.Values .).existingSecret) }}{{ $removals = append $removals . }}{{ end }}
+        {{- end }}
+        {{- with $removals }}
+        - {name: CONFIRMED_REMOVALS, value: {{ join " " . }}}
+        {{- end }}
         # These two let `kubectl exec POD -- weir ...` run without flags.
         - name: WEIR_BOOTSTRAP_SERVER
           value: $(POD_NAME).$(POD_DOMAIN):9092
