@@ -17,8 +17,9 @@ pub fn jaas_section(
     let Some(location) = configured.or_else(|| system_property(JAAS_FILE)) else { return Ok(None) };
     let path = location.trim_start_matches('=').trim_start_matches("file:");
     let failed = |why: String| format!("{JAAS_FILE}={path}: {why}");
-    let bytes = properties::text_file::read_bytes(path)
+    let bytes = properties::read_file_or_pipe(path)
         .map_err(|error| failed(format!("{error}; check the path")))?;
+    let bytes = properties::text_file::unmarked(&bytes).map_err(failed)?;
     let mut file = read_file(&String::from_utf8_lossy(&bytes)).map_err(failed)?;
     let mut entries = sections.iter().find_map(|name| file.remove(*name));
     for value in entries.iter_mut().flatten().flat_map(|entry| entry.options.values_mut()) {

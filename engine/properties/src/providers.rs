@@ -4,6 +4,7 @@
 //! password, so it is an error here.
 
 use crate::parser::{parse, trim};
+use crate::pipes::read_file_or_pipe;
 use regex_lite::Regex;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -138,7 +139,7 @@ fn read(path: &Path, allowed_paths: &str) -> Result<String, String> {
     if !allowed_paths.is_empty() && !allowed_paths.split(',').any(allows) {
         return Err("add the path to the provider's allowed.paths".to_owned());
     }
-    let text = crate::text_file::decode_verbatim(&std::fs::read(path).map_err(failed)?);
+    let text = crate::text_file::decode_verbatim(&read_file_or_pipe(path).map_err(failed)?);
     text.map_err(|why| format!("{}: {why}", path.display()))
 }
 

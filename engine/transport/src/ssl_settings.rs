@@ -74,9 +74,9 @@ impl<'p> Source<'p> {
         if !(kind.is_file() || kind.is_fifo()) || metadata.len() > FILE_BYTES_MAX {
             return Err("the path must name a file of at most 64 MiB".to_owned());
         }
+        let bytes = properties::read_file_or_pipe(self.value).map_err(unreadable)?;
         // No binary store starts with a byte order mark, so this changes only PEM text.
-        properties::text_file::unmarked(&std::fs::read(self.value).map_err(unreadable)?)
-            .map(Vec::from)
+        properties::text_file::unmarked(&bytes).map(Vec::from)
     }
 }
 
