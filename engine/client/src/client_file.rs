@@ -5,8 +5,10 @@ use http::proxy::{NO_PROXY, PROXY};
 use properties::{Entry, JAAS_FILE, is_setting_name, resolve_placeholders, trim};
 use std::collections::BTreeMap;
 
-type Properties = BTreeMap<String, String>;
+pub(crate) type Properties = BTreeMap<String, String>;
 
+/// The names of the bootstrap brokers in the Java client and in librdkafka.
+pub(crate) const BOOTSTRAP_SETTINGS: [&str; 2] = ["bootstrap.servers", "metadata.broker.list"];
 /// librdkafka's names, and the Java names that mean the same.
 const SYNONYMS: [(&str, &str); 3] = [
     ("sasl.mechanisms", "sasl.mechanism"),
@@ -70,6 +72,11 @@ pub fn parse_client_file(bytes: &[u8]) -> Result<Vec<Entry>, String> {
     literal.filter(is_librdkafka).map_or_else(|| properties::parse(&properties::decode(bytes)), Ok)
 }
 
+/// Reads and parses a client file. The error does not name it.
+pub(crate) fn read_client_file(path: &str) -> Result<Vec<Entry>, String> {
+    parse_client_file(&properties::read_file_or_pipe(path).map_err(|error| error.to_string())?)
+}
+
 /// Names the entries that do not affect TLS or SASL. An entry that may be a stray secret is named
 /// by its line.
 pub(crate) fn unused(entries: &[Entry]) -> Vec<String> {
@@ -94,7 +101,8 @@ pub(crate) fn unused(entries: &[Entry]) -> Vec<String> {
 
 /// Resolves placeholders and translates librdkafka's SASL settings into Java's.
 /// Also returns the texts that came from config providers.
-pub(crate) fn normalize(mut settings: Properties) -> Result<(Properties, Vec<String>), String> {
+pub(crate) fn normalize(entries: Vec<Entry>) -> Result<(Properties, Vec<String>), String> {
+    let mut settings = entries.into_iter().map(|entry| (entry.name, entry.value)).collect();
     let provided = resolve_placeholders(&mut settings)
         .map_err(|error| format!("{}: {}", error.name, error.reason))?;
     settings.values_mut().for_each(|value| *value = trim(value).to_owned());
@@ -139,9 +147,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Properties, String> {
-        let entries = parse_client_file(text.as_bytes())?;
-        normalize(entries.into_iter().map(|entry| (entry.name, entry.value)).collect())
-            .map(|read| read.0)
+        normalize(parse_client_file(text.as_bytes())?).map(|read| read.0)
     }
 
     #[test]

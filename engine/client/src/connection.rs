@@ -4,7 +4,8 @@
 use crate::connect::{connect, connect_at};
 use crate::error::{ClientError, ErrorKind};
 use crate::sasl::{Credentials, Exchange};
-use crate::settings::{CredentialSource, Settings};
+use crate::sasl_config::CredentialSource;
+use crate::settings::Settings;
 use model::ErrorCode;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
@@ -88,6 +89,7 @@ impl Connection {
             Some(at) => why.context(format_args!("cannot reach {at}")),
             None => why.context(format_args!("cannot reach broker {address}")),
         };
+        settings.security.reload_credentials().await;
         let tls = settings.security.tls();
         let stream = match at {
             Some(at) => connect_at(address, vec![at], tls.as_ref()).await,
@@ -130,8 +132,8 @@ impl Connection {
 
     /// Authenticates, or re-authenticates on the same connection (KIP-368).
     async fn start_session(&mut self) -> Result<(), ClientError> {
-        let security = std::sync::Arc::clone(&self.settings.security);
-        let Some((mechanism, known)) = &security.login else { return Ok(()) };
+        let Some(sasl) = self.settings.security.sasl() else { return Ok(()) };
+        let (mechanism, known) = (sasl.mechanism, &sasl.source);
         let credentials = match known {
             CredentialSource::Fixed(credentials) => credentials.clone(),
             CredentialSource::Bearer(tokens) => Credentials::Bearer {
@@ -159,7 +161,10 @@ impl Connection {
         &mut self,
     ) -> Option<Pin<Box<dyn Future<Output = Result<(), ClientError>> + '_>>> {
         self.reauthenticate_at.take_if(|at| clock::now() >= *at)?;
-        Some(Box::pin(self.start_session()))
+        Some(Box::pin(async {
+            self.settings.security.reload_credentials().await;
+            self.start_session().await
+        }))
     }
 
     /// Performs the SASL handshake and exchange (KIP-43, KIP-152).
@@ -368,7 +373,7 @@ impl Connection {
     fn advice(&self) -> &'static str {
         // A SASL listener responds to ApiVersions, and closes the connection at any other
         // unauthenticated request.
-        let may_need_sasl = self.responses_received == 1 && self.settings.security.login.is_none();
+        let may_need_sasl = self.responses_received == 1 && self.settings.security.sasl().is_none();
         if may_need_sasl {
             " (the listener may require SASL; check security.protocol, sasl.mechanism)"
         } else {

@@ -1,13 +1,10 @@
 //! The client's settings, including TLS and SASL, read from Kafka's client properties
 //! (`--command-config`).
 
-use crate::client_file::{normalize, parse_client_file, unused};
+use crate::client_file::{BOOTSTRAP_SETTINGS, normalize, read_client_file, unused};
+use crate::credential_reload::CredentialReloader;
 use crate::identity_provider::with_jvm_truststore;
-use crate::jaas_file::jaas_section;
-use crate::sasl::Credentials;
-use crate::tokens::{TOKEN_URL, Tokens};
-use auth::jaas::Login;
-use auth::scram::Hash;
+use crate::sasl_config::{CredentialSource, SaslConfig, jaas_entry};
 use http::HttpRequest;
 use http::proxy::Proxies;
 use rustls::ClientConfig;
@@ -68,27 +65,34 @@ pub struct CommandConfig {
 impl FromStr for CommandConfig {
     type Err = String;
 
-    /// Reads a properties file with the names of the Java client or of librdkafka.
+    /// Reads a properties file with the names of the Java client or of librdkafka. New
+    /// connections read its credentials again.
     fn from_str(path: &str) -> Result<Self, String> {
-        let bytes = std::fs::read(path).map_err(|error| error.to_string());
-        let entries = bytes.and_then(|bytes| parse_client_file(&bytes));
-        Self::of(path, entries.map_err(|why| format!("{path}: {why}"))?)
+        let entries = read_client_file(path).map_err(|why| format!("{path}: {why}"))?;
+        Self::build(path, entries, true)
     }
 }
 
 impl CommandConfig {
-    /// Reads the entries of such a file. `path` names its origin.
+    /// Reads the entries of such a file. `path` only names their origin, and is never read.
     ///
     /// # Errors
     /// The message names the invalid setting and the remedy.
     pub fn of(path: &str, entries: Vec<properties::Entry>) -> Result<Self, String> {
+        Self::build(path, entries, false)
+    }
+
+    fn build(path: &str, entries: Vec<properties::Entry>, is_file: bool) -> Result<Self, String> {
         let named = |why: String| format!("{path}: {why}");
         let unused = unused(&entries);
-        let settings = entries.into_iter().map(|entry| (entry.name, entry.value)).collect();
-        let (mut settings, provided) = normalize(settings).map_err(named)?;
-        let security =
+        let (mut settings, provided) = normalize(entries).map_err(named)?;
+        let mut security =
             Security::of(&settings).map_err(|why| named(properties::hide(&why, &provided)))?;
-        let bootstrap_servers = ["bootstrap.servers", "metadata.broker.list"]
+        if is_file && (security.tls.is_some() || security.initial_sasl.is_some()) {
+            let (tls, sasl) = (security.tls.clone(), security.sasl());
+            security.reloader = Some(CredentialReloader::new(path, &settings, tls, sasl));
+        }
+        let bootstrap_servers = BOOTSTRAP_SETTINGS
             .into_iter()
             .find_map(|name| settings.remove(name).filter(|servers| !servers.is_empty()));
         Ok(Self { path: path.into(), security: Arc::new(security), unused, bootstrap_servers })
@@ -101,10 +105,24 @@ pub struct Security {
     pub(crate) tls: Option<BrokerTls>,
     /// The TLS and proxy settings from which a schema registry takes its own.
     for_registry: BTreeMap<String, String>,
-    pub(crate) login: Option<(&'static str, CredentialSource)>,
+    initial_sasl: Option<Arc<SaslConfig>>,
+    /// Present if the configuration comes from a client file.
+    reloader: Option<Arc<CredentialReloader>>,
 }
 
 impl Security {
+    /// Reads the credentials of a client file again, unless that has just been done.
+    pub(crate) async fn reload_credentials(&self) {
+        if let Some(reloader) = &self.reloader {
+            reloader.reload_if_due().await;
+        }
+    }
+
+    /// The current SASL configuration, or `None` for a protocol without SASL.
+    pub(crate) fn sasl(&self) -> Option<Arc<SaslConfig>> {
+        self.reloader.as_ref().map_or_else(|| self.initial_sasl.clone(), |reloader| reloader.sasl())
+    }
+
     /// The current TLS configuration for brokers, or `None` for a plaintext protocol.
     pub(crate) fn tls(&self) -> Option<Arc<ClientConfig>> {
         self.tls.as_ref().map(BrokerTls::config)
@@ -137,7 +155,7 @@ impl Security {
     /// Whether the client authenticates with OAUTHBEARER.
     #[must_use]
     pub fn uses_tokens(&self) -> bool {
-        matches!(self.login, Some((_, CredentialSource::Bearer(_))))
+        self.sasl().is_some_and(|sasl| matches!(sasl.source, CredentialSource::Bearer(_)))
     }
 
     /// Obtains an OAUTHBEARER token if one is due, so that connections need not wait for it.
@@ -145,7 +163,12 @@ impl Security {
     /// # Errors
     /// The last attempt failed. The previous token may still be valid.
     pub async fn renew_token(&self) -> Result<(), String> {
-        let Some((_, CredentialSource::Bearer(tokens))) = &self.login else { return Ok(()) };
+        let Some(sasl) = self.sasl() else { return Ok(()) };
+        let CredentialSource::Bearer(tokens) = &sasl.source else { return Ok(()) };
+        if tokens.cache.failure().is_some() {
+            // The client secret may have changed. The next call uses the new one.
+            self.reload_credentials().await;
+        }
         tokens.token().await?;
         tokens.cache.failure().map_or(Ok(()), Err)
     }
@@ -154,34 +177,27 @@ impl Security {
     /// it.
     #[must_use]
     pub fn principal(&self) -> String {
-        match &self.login {
-            Some((_, CredentialSource::Fixed(credentials))) => {
+        match self.sasl().as_ref().map(|sasl| &sasl.source) {
+            Some(CredentialSource::Fixed(credentials)) => {
                 format!("User:{}", credentials.username())
             }
-            Some((_, CredentialSource::Bearer(_))) => "the token's user".to_owned(),
+            Some(CredentialSource::Bearer(_)) => "the token's user".to_owned(),
             None if self.tls.is_some() => "the certificate's user".to_owned(),
             None => "User:ANONYMOUS".to_owned(),
         }
     }
 }
 
-/// The source of SASL credentials: fixed ones, or OAUTHBEARER tokens that expire.
-pub(crate) enum CredentialSource {
-    Fixed(Credentials),
-    Bearer(Tokens),
-}
-
 impl std::fmt::Debug for Security {
     /// Omits secrets.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mechanism = self.login.as_ref().map_or("none", |(name, _)| name);
+        let mechanism = self.sasl().map_or("none", |sasl| sasl.mechanism);
         write!(f, "TLS {}, SASL {mechanism}", if self.tls.is_some() { "on" } else { "off" })
     }
 }
 
 const REGISTRY_REMEDY: &str = "; set schema.registry.ssl.truststore.location in --command-config, or \
     SSL_CERT_FILE if that file names no truststore";
-const MECHANISMS: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER";
 
 impl Security {
     /// Builds the configuration from client properties.
@@ -206,63 +222,24 @@ impl Security {
             let is_own = name.starts_with(REGISTRY_PREFIX) || name.starts_with("weir.http.");
             is_own || has_tls && name.starts_with("ssl.")
         });
-        Ok(Self { tls, for_registry, login: has_sasl.then(|| login_of(properties)).transpose()? })
+        let sasl = has_sasl.then(|| SaslConfig::new(properties, jaas_entry(properties)?));
+        Ok(Self {
+            tls,
+            for_registry,
+            initial_sasl: sasl.transpose()?.map(Arc::new),
+            reloader: None,
+        })
     }
-}
-
-fn login_of(
-    properties: &BTreeMap<String, String>,
-) -> Result<(&'static str, CredentialSource), String> {
-    let mechanism = properties.get("sasl.mechanism").map(|name| name.to_ascii_uppercase());
-    let mechanism = mechanism.ok_or_else(|| {
-        format!("set sasl.mechanism to {MECHANISMS}; its default, GSSAPI, is not supported")
-    })?;
-    let jaas = match properties.get("sasl.jaas.config").filter(|text| !text.is_empty()) {
-        Some(text) => Some(Login::read(text)?),
-        None => jaas_section(properties, &["KafkaClient"])?.into_iter().flatten().next(),
-    };
-    let absent = || {
-        format!(
-            "sasl.mechanism={mechanism} needs sasl.jaas.config, or sasl.username and sasl.password"
-        )
-    };
-    let scram = |hash| -> Result<CredentialSource, String> {
-        let login = jaas.as_ref().ok_or_else(absent)?;
-        Ok(CredentialSource::Fixed(Credentials::Scram {
-            hash,
-            username: login.option("username")?,
-            password: login.option("password")?,
-            is_delegation_token: login.options.get("tokenauth").is_some_and(|text| text == "true"),
-        }))
-    };
-    Ok(match mechanism.as_str() {
-        "PLAIN" => {
-            let login = jaas.as_ref().ok_or_else(absent)?;
-            let (username, password) = (login.option("username")?, login.option("password")?);
-            ("PLAIN", CredentialSource::Fixed(Credentials::Plain { username, password }))
-        }
-        "SCRAM-SHA-256" => ("SCRAM-SHA-256", scram(Hash::Sha256)?),
-        "SCRAM-SHA-512" => ("SCRAM-SHA-512", scram(Hash::Sha512)?),
-        "OAUTHBEARER" => {
-            // A token file, or the client.credentials settings, need no JAAS options.
-            let empty = Login { module: String::new(), options: BTreeMap::new() };
-            let login = jaas.as_ref().or(properties.get(TOKEN_URL).map(|_| &empty));
-            let login =
-                login.ok_or_else(|| format!("sasl.mechanism=OAUTHBEARER needs {TOKEN_URL}"))?;
-            ("OAUTHBEARER", CredentialSource::Bearer(Tokens::of(login, properties)?))
-        }
-        _ => return Err(format!("this sasl.mechanism is not supported; use {MECHANISMS}")),
-    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client_file::parse_client_file;
 
     fn of(text: &str) -> Result<Security, String> {
         let entries = parse_client_file(text.as_bytes())?;
-        let settings = entries.into_iter().map(|entry| (entry.name, entry.value)).collect();
-        Security::of(&normalize(settings)?.0)
+        Security::of(&normalize(entries)?.0)
     }
 
     #[test]

@@ -109,6 +109,11 @@ impl TokenCache {
         }
     }
 
+    /// The latest token, even if its lifetime is over.
+    pub(crate) fn last_token(&self) -> Option<String> {
+        Some(self.state().token.clone()).filter(|token| !token.is_empty())
+    }
+
     /// Why the last renewal failed, if it did.
     pub(crate) fn failure(&self) -> Option<String> {
         self.state().failure.as_ref().map(|(why, _)| why.clone())

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use transport::{Service, ServiceTls};
 
@@ -38,6 +39,8 @@ pub(crate) struct Tokens {
     pub(crate) cache: TokenCache,
     /// The SASL extensions that are sent with a token (KIP-342).
     pub(crate) extensions: Vec<(String, String)>,
+    /// Whether the token file is unusable, and a warning has reported that.
+    has_warned: AtomicBool,
 }
 
 enum Source {
@@ -109,6 +112,7 @@ impl Tokens {
         Ok(Self {
             source: Arc::new(source),
             cache: TokenCache::default(),
+            has_warned: AtomicBool::new(false),
             extensions: login.options.iter().filter_map(extension).collect(),
         })
     }
@@ -141,9 +145,20 @@ impl Tokens {
         Ok(Source::Unsecured { claims, lifetime_s })
     }
 
-    /// Returns a valid token, without blocking the calling thread.
+    /// Returns a valid token, without blocking the calling thread. While a token file is
+    /// unusable, its last token stays in use, and the broker decides whether that has expired.
     pub(crate) async fn token(&self) -> Result<String, String> {
-        self.cache.get(|| Arc::clone(&self.source).issue()).await
+        let result = self.cache.get(|| Arc::clone(&self.source).issue()).await;
+        let had_warned = self.has_warned.swap(result.is_err(), Relaxed);
+        if let (Err(why), Source::File(_)) = (&result, &*self.source)
+            && let Some(token) = self.cache.last_token()
+        {
+            if !had_warned {
+                transport::warn(&format!("{why}; the previous credentials stay in use"));
+            }
+            return Ok(token);
+        }
+        result
     }
 }
 
@@ -155,9 +170,12 @@ impl Source {
                 Ok(briefly(unsecured(claims, clock::unix_ms(), *lifetime_s)))
             }
             Self::File(path) => {
-                let text = read_file(path).await;
+                let text = read_file(path).await.and_then(|text| match text.trim() {
+                    "" => Err("the file is empty".to_owned()),
+                    token => Ok(token.to_owned()),
+                });
                 let text = text.map_err(|why| format!("token of {}: {why}", path.display()))?;
-                Ok(briefly(text.trim().to_owned()))
+                Ok(briefly(text))
             }
             Self::Endpoint { url, request, system_trust } => {
                 let mut response = request.clone().send().await;

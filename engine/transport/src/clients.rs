@@ -21,7 +21,8 @@ const SHARED: [&[&str]; 3] = [
 ];
 
 /// The TLS configuration for connections to brokers and controllers. Its settings may turn
-/// verification off.
+/// verification off. Clones share the configuration.
+#[derive(Clone)]
 pub struct BrokerTls(Arc<Reloadable<Loaded<ClientConfig>>>);
 
 impl BrokerTls {

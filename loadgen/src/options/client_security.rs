@@ -10,7 +10,7 @@ pub(crate) fn pairs(source: &str) -> Result<Pairs, String> {
     let pairs = match source.strip_prefix(DRIVER) {
         Some(path) => properties::text_file::read(path).and_then(|text| omb::security(&text)),
         None => {
-            let bytes = std::fs::read(source).map_err(|error| error.to_string());
+            let bytes = properties::read_file_or_pipe(source).map_err(|error| error.to_string());
             bytes.and_then(|bytes| parse_client_file(&bytes)).and_then(pairs_of)
         }
     };

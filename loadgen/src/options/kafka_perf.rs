@@ -156,7 +156,8 @@ impl Connected {
         let mut pairs = Pairs::new();
         if let Some(path) = &self.command_config {
             let named = |why: String| format!("{}: {why}", path.display());
-            let bytes = std::fs::read(path).map_err(|error| named(error.to_string()))?;
+            let bytes =
+                properties::read_file_or_pipe(path).map_err(|error| named(error.to_string()))?;
             pairs = pairs_of_file(&bytes).map_err(named)?;
             let checked = pairs.iter().filter(|(name, _)| name != TRANSACTIONAL_ID).cloned();
             translate(&checked.collect::<Pairs>()).map_err(named)?;

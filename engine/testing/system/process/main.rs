@@ -20,6 +20,7 @@ mod command_line;
 mod compatibility;
 mod connection_options;
 mod console;
+mod credential_rotation;
 mod deleted_users;
 mod differential;
 mod doctor;
