@@ -333,8 +333,8 @@ settings! {
     "weir.journal.bytes" = "201326592", Long("BYTES", 0, 1 << 32),
     "Journal space per log directory, which the shards share. The journal makes small writes to \
      many partitions durable with one fsync, and its size bounds crash recovery. With 0, each \
-     partition fsyncs separately. The default is reduced so that all journals take at most a \
-     tenth of a volume and an eighth of the memory limit.";
+     partition fsyncs separately; any other value must be at least 24 MiB. The default is reduced \
+     so that all journals take at most a tenth of a volume and an eighth of the memory limit.";
     "weir.tail.cache.bytes" = "67108864", Long("BYTES", 1 << 20, 1 << 40),
     "Memory for the newest records. The broker has one budget of this much per active shard, \
      counting at least two shards, and allocates it as records arrive. With all shards active, it \

@@ -12,6 +12,10 @@ use std::collections::BTreeMap;
 use testkit::reference_page as page;
 use wire::api_key::{APIS, ASKED, Api};
 
+/// The range of this setting has a gap between 0 and the smallest journal.
+const JOURNAL_BYTES: &str = "weir.journal.bytes";
+const JOURNAL_BYTES_MIN: i64 = 24 << 20;
+
 fn range(min: i64, max: i64) -> String {
     match [i64::MAX, i32::MAX.into()].contains(&max) {
         true => format!("≥ {min}"),
@@ -46,6 +50,9 @@ fn broker_settings_reference_page_is_up_to_date() {
         let rows = group.iter().map(|setting| {
             let dynamic = setting_of(RESOURCE_BROKER, setting.name).ok();
             let values = match (setting.kind, dynamic) {
+                (config::Kind::Long(_, min, max), _) if setting.name == JOURNAL_BYTES => {
+                    format!("{min}, or {}", range(JOURNAL_BYTES_MIN, max))
+                }
                 (config::Kind::Int(_, min, max) | config::Kind::Long(_, min, max), _) => {
                     range(min, max)
                 }
@@ -61,6 +68,35 @@ fn broker_settings_reference_page_is_up_to_date() {
         text += &table(["Setting", "Default", "Values", "Description"], rows);
     }
     check("broker-settings", "Broker settings", &text);
+}
+
+#[test]
+fn documented_bounds_are_refused_only_for_a_conflict_with_another_setting() {
+    let mut refusals = Vec::new();
+    for setting in SETTINGS {
+        let (min, max) = match (setting.kind, setting.of_topics().map(|topic| &topic.kind)) {
+            (config::Kind::Int(_, min, max) | config::Kind::Long(_, min, max), _) => (min, max),
+            (_, Some(Kind::Number(min, max))) => (*min, *max),
+            _ => continue,
+        };
+        let second =
+            if setting.name == JOURNAL_BYTES { JOURNAL_BYTES_MIN } else { max.min(min + 1) };
+        let is_conflict = |why: &str| {
+            SETTINGS
+                .iter()
+                .any(|other| !setting.name.contains(other.name) && why.contains(other.name))
+        };
+        for roles in ["", "broker,controller"] {
+            for value in [min, second, max] {
+                let pairs =
+                    [("process.roles", roles.to_owned()), (setting.name, value.to_string())];
+                let read =
+                    config::Config::from_pairs(pairs.map(|(name, value)| (name.to_owned(), value)));
+                refusals.extend(read.err().filter(|why| !is_conflict(why)));
+            }
+        }
+    }
+    assert!(refusals.is_empty(), "{refusals:#?}");
 }
 
 #[test]
