@@ -35,9 +35,10 @@ Sets .installed, once for all templates:
 {{- end -}}
 {{- end -}}
 
-{{/* Prints "true" if the object exists and belongs to the release. The arguments are the object and the release. */}}
+{{/* Prints "true" if this chart created the object for the release. The arguments are the object and the release. */}}
 {{- define "weir.isOwned" -}}
-{{- if eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" (first .)) (last .).Name }}true{{ end -}}
+{{- $isOfChart := eq (dig "metadata" "labels" "app.kubernetes.io/name" "" (first .)) "weir" -}}
+{{- if and $isOfChart (eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" (first .)) (last .).Name) }}true{{ end -}}
 {{- end -}}
 
 {{/* The annotations of an installed object that came from the values, and not from a controller. */}}

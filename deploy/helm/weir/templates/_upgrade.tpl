@@ -44,8 +44,7 @@ Stop the cluster with `kubectl scale -n {{ .Release.Namespace }} statefulset/{{ 
 {{- define "weir.upgrade.name" }}
 {{- if and .Release.IsUpgrade (not .installed.statefulSet) }}
   {{- range (lookup "policy/v1" "PodDisruptionBudget" .Release.Namespace "").items }}
-    {{- $isOfChart := eq (dig "metadata" "labels" "app.kubernetes.io/name" "" .) "weir" }}
-    {{- if and $isOfChart (include "weir.isOwned" (list . $.Release)) (ne .metadata.name (include "weir.name" $)) }}
+    {{- if and (include "weir.isOwned" (list . $.Release)) (ne .metadata.name (include "weir.name" $)) }}
       refuse fullnameOverride: a new name would replace the cluster with an empty one. Set fullnameOverride={{ .metadata.name }}, or install a new release and migrate to it.
     {{- end }}
   {{- end }}
