@@ -289,7 +289,11 @@ impl<'a> Partitions<'a> {
 
     /// The disk usage of the replicas among `wanted`, or of all replicas. If each shard is
     /// advertised as a broker of its own, only this shard's replicas count.
-    pub(crate) async fn sizes(self, wanted: Option<Vec<TopicPartition>>) -> Vec<ReplicaUsage> {
+    pub(crate) async fn sizes(
+        self,
+        wanted: Option<Vec<TopicPartition>>,
+        with_tiers: bool,
+    ) -> Vec<ReplicaUsage> {
         let scope = wanted.clone().map_or(Scope::All, Scope::Partitions);
         let _route = self.0.routes.enter(Traffic::Call, scope).await;
         let mut sizes = Vec::new();
@@ -297,7 +301,14 @@ impl<'a> Partitions<'a> {
             let is_owned = |id: &TopicPartition| self.0.owner_of(*id) == to;
             let owned = wanted.as_ref().map(|ids| ids.iter().copied().filter(is_owned).collect());
             if !owned.as_ref().is_some_and(Vec::is_empty) {
-                sizes.extend(self.0.call(to, |owner| async move { owner.sizes(owned) }).await);
+                let measure = move |owner: Rc<Shard>| async move {
+                    let mut sizes = owner.sizes(owned);
+                    for one in sizes.iter_mut().filter(|_| with_tiers) {
+                        one.tiered = lookup::tiered_sizes(&owner, one.id).await;
+                    }
+                    sizes
+                };
+                sizes.extend(self.0.call(to, measure).await);
             }
         }
         sizes

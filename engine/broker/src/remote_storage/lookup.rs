@@ -1,6 +1,6 @@
 //! Lookups and reads over both tiers, for callers that may wait for the store.
 
-use crate::partitions::hosted_partition::HostedPartition;
+use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::remote_storage::reads;
 use crate::shard::shard::Shard;
 use model::Offset;
@@ -39,6 +39,16 @@ pub(crate) async fn tiered_end(
     let is_current = |head: &Head| head.writer.epoch == epoch;
     let head = reads::head(shard, hosted.id, is_current).await?;
     Ok(Some(head.end).filter(|end| !head.entries.is_empty() && *end > hosted.log_start()))
+}
+
+/// The bytes in the bucket and the bytes not uploaded yet, if this broker leads the partition and
+/// knows both without a request to the bucket.
+pub(crate) async fn tiered_sizes(shard: &Shard, id: model::TopicPartition) -> Option<(u64, u64)> {
+    let hosted =
+        shard.replica(id).filter(|one| shard.is_tiered(id) && one.role() == Role::Leader)?;
+    let from = hosted.tier.head()?.end.max(hosted.log.log_start());
+    let pending = hosted.log.bytes_from(from).await.ok()?;
+    Some((hosted.tier.status.get().stored_bytes, pending))
 }
 
 /// The largest timestamp of the partition, or -1.

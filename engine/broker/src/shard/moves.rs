@@ -37,6 +37,8 @@ pub(crate) struct ReplicaUsage {
     pub(crate) bytes: u64,
     /// For a future replica, the number of offsets by which it lags the current one.
     pub(crate) offset_lag: Option<i64>,
+    /// For the leader of a tiered partition, the bytes in the bucket and those not uploaded yet.
+    pub(crate) tiered: Option<(u64, u64)>,
 }
 
 impl Moves {
@@ -56,9 +58,10 @@ impl Moves {
                 id,
                 bytes: wanted.copied.bytes,
                 offset_lag: Some(lacks.max(0)),
+                tiered: None,
             }
         });
-        [ReplicaUsage { dir, id, bytes: log.size_bytes(), offset_lag: None }]
+        [ReplicaUsage { dir, id, bytes: log.size_bytes(), offset_lag: None, tiered: None }]
             .into_iter()
             .chain(copy)
     }

@@ -119,6 +119,10 @@ message! {
         partition_size: i64 = 0, _,
         offset_lag: i64 = 0, _,
         is_future_key: bool = false, _,
+        // Only with `with_health`, from the leader of a tiered partition: the bytes in the object
+        // store, and those that are not there yet, which are all that a new replica copies.
+        remote_bytes: i64 = -1, 2.. in 10_000,
+        pending_upload_bytes: i64 = -1, 2.. in 10_001,
     }
 }
 message! {

@@ -31,22 +31,14 @@ pub(crate) async fn handle(
         }
         Vec::from_iter(ids)
     });
-    let sizes = held.sizes(wanted).await;
+    let sizes = held.sizes(wanted, body.with_health).await;
     let mut results = Vec::new();
     for (number, dir) in held.node().dirs.iter().enumerate() {
         let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-        for ReplicaUsage { id, bytes, offset_lag: lacks, .. } in
-            sizes.iter().filter(|one| one.dir == number)
-        {
-            let Some(topic) = image.by_id.get(&id.topic_id) else { continue };
-            let partition = DescribeLogDirsPartition {
-                partition_index: id.partition.0,
-                partition_size: *bytes as i64,
-                offset_lag: lacks.unwrap_or(0),
-                is_future_key: lacks.is_some(),
-            };
-            size.add(30).await?;
-            topics.entry(&topic.name).or_default().push(partition);
+        for usage in sizes.iter().filter(|one| one.dir == number) {
+            let Some(topic) = image.by_id.get(&usage.id.topic_id) else { continue };
+            size.add(if usage.tiered.is_some() { 52 } else { 30 }).await?;
+            topics.entry(&topic.name).or_default().push(describe(usage));
         }
         let is_offline = dir.health.is_offline();
         let error = if is_offline { ErrorCode::KafkaStorageError } else { ErrorCode::None };
@@ -83,6 +75,17 @@ pub(crate) async fn handle(
         response.reports_hidden = true;
     }
     Ok(response)
+}
+
+fn describe(usage: &ReplicaUsage) -> DescribeLogDirsPartition {
+    DescribeLogDirsPartition {
+        partition_index: usage.id.partition.0,
+        partition_size: usage.bytes as i64,
+        offset_lag: usage.offset_lag.unwrap_or(0),
+        is_future_key: usage.offset_lag.is_some(),
+        remote_bytes: usage.tiered.map_or(-1, |(remote, _)| remote as i64),
+        pending_upload_bytes: usage.tiered.map_or(-1, |(_, pending)| pending as i64),
+    }
 }
 
 /// The results of the configured log directories that could not be opened, which `node.dirs` omits.
