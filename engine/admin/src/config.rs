@@ -244,28 +244,60 @@ pub(crate) async fn of_topics(
     name: &str,
 ) -> Result<BTreeMap<String, String>, String> {
     let mut found = BTreeMap::new();
+    for result in describe_topics(cluster, topics, &[name]).await? {
+        let (topic, mut values) = values_of(result)?;
+        found.extend(values.remove(name).map(|value| (topic, value)));
+    }
+    Ok(found)
+}
+
+/// The values of a resource's configs, by name.
+pub(crate) type Values = BTreeMap<String, String>;
+
+/// Returns these configs of each topic that has not been deleted.
+pub(crate) async fn of_existing_topics(
+    cluster: &mut Cluster,
+    topics: BTreeSet<String>,
+    names: &[&str],
+) -> Result<BTreeMap<String, Values>, String> {
+    let results = describe_topics(cluster, topics, names).await?.into_iter();
+    results.filter(|one| !is_deleted(one.error_code)).map(values_of).collect()
+}
+
+fn is_deleted(error_code: i16) -> bool {
+    error_code == ErrorCode::UnknownTopicOrPartition.code()
+}
+
+fn values_of(result: DescribeConfigsResult) -> Result<(String, Values), String> {
+    if result.error_code != 0 {
+        let (topic, reported) = (&result.resource_name, result.error_message.as_deref());
+        return Err(format_error(topic, result.error_code, reported));
+    }
+    let values = result.configs.into_iter().filter_map(|entry| Some((entry.name, entry.value?)));
+    Ok((result.resource_name, values.collect()))
+}
+
+async fn describe_topics(
+    cluster: &mut Cluster,
+    topics: BTreeSet<String>,
+    names: &[&str],
+) -> Result<Vec<DescribeConfigsResult>, String> {
+    let mut results = Vec::new();
     let topics: Vec<String> = topics.into_iter().collect();
     for some in topics.chunks(DESCRIBED_AT_ONCE) {
         let resource = |topic: &String| DescribeConfigsResource {
             resource_type: Kind::Topic.code(),
             resource_name: topic.clone(),
-            configuration_keys: Some(vec![name.to_owned()]),
+            configuration_keys: Some(names.iter().map(|name| (*name).to_owned()).collect()),
         };
         let request = DescribeConfigsRequest {
             resources: some.iter().map(resource).collect(),
             ..Default::default()
         };
         let response: DescribeConfigsResponse = cluster.request(&request).await?;
-        for result in response.results {
-            if result.error_code != 0 {
-                let (topic, reported) = (&result.resource_name, result.error_message.as_deref());
-                return Err(format_error(topic, result.error_code, reported));
-            }
-            let value = result.configs.into_iter().find(|entry| entry.name == name);
-            found.extend(value.and_then(|entry| Some((result.resource_name, entry.value?))));
-        }
+        results.extend(response.results);
     }
-    Ok(found)
+    Ok(results)
 }
 
 /// Returns the names of the dynamic configs that are set on this broker.
@@ -343,7 +375,11 @@ pub(crate) async fn alter_topics(
         };
         let resources = some.iter().map(resource).collect();
         let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
-        all_altered(&cluster.request_controller(&request).await?)?;
+        let mut response: IncrementalAlterConfigsResponse =
+            cluster.request_controller(&request).await?;
+        // The callers set and remove throttles, which a deleted topic no longer needs.
+        response.responses.retain(|one| !is_deleted(one.error_code));
+        all_altered(&response)?;
     }
     Ok(())
 }

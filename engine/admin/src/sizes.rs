@@ -2,10 +2,10 @@
 
 use crate::failures::format_error;
 use crate::offsets::Partition;
-use balancer::{FULL_PERCENT, Space};
+use balancer::{FULL_PERCENT, Space, Tiered};
 use client::Cluster;
 use model::ErrorCode;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::DescribeLogDirsResult;
 use wire::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
@@ -19,6 +19,12 @@ pub(crate) struct Disks {
     pub(crate) space: Option<Space>,
     /// Whether all its online directories are cordoned.
     pub(crate) is_cordoned: bool,
+    /// Its online directories.
+    pub(crate) dirs: Vec<DescribeLogDirsResult>,
+    /// Its corrupt and offline replicas. Only Weir reports them.
+    pub(crate) unreadable: BTreeSet<Partition>,
+    /// The tiered partitions that it leads. Only Weir reports them.
+    pub(crate) tiered: BTreeMap<Partition, Tiered>,
 }
 
 /// The space of a broker from the used bytes, the free bytes and the eligibility for new replicas of
@@ -38,12 +44,23 @@ pub(crate) fn space_of(dirs: &[(i64, i64, bool)]) -> Space {
 }
 
 impl Disks {
-    fn of(mut dirs: Vec<DescribeLogDirsResult>) -> Self {
+    fn of(response: DescribeLogDirsResponse) -> Self {
+        let corrupt = response.corrupt.into_iter().map(|one| (one.topic, one.partition_index));
+        let offline = response
+            .offline
+            .iter()
+            .flat_map(|one| one.partitions.iter().map(|index| (one.topic.clone(), *index)));
+        let (unreadable, mut dirs) = (corrupt.chain(offline).collect(), response.results);
         dirs.retain(|dir| dir.error_code == 0);
-        let mut sizes = BTreeMap::new();
+        let (mut sizes, mut tiered) = (BTreeMap::new(), BTreeMap::new());
         for topic in dirs.iter().flat_map(|dir| &dir.topics) {
             for partition in topic.partitions.iter().filter(|one| !one.is_future_key) {
                 let key = (topic.name.clone(), partition.partition_index);
+                let (remote_bytes, pending_bytes) =
+                    (partition.remote_bytes, partition.pending_upload_bytes);
+                if remote_bytes >= 0 && pending_bytes >= 0 {
+                    tiered.insert(key.clone(), Tiered { remote_bytes, pending_bytes });
+                }
                 *sizes.entry(key).or_default() += partition.partition_size;
             }
         }
@@ -55,7 +72,14 @@ impl Disks {
         };
         let figures: Option<Vec<_>> = dirs.iter().map(figures).collect();
         let is_cordoned = !dirs.is_empty() && dirs.iter().all(|dir| dir.is_cordoned);
-        Self { sizes, space: figures.as_deref().map(space_of), is_cordoned }
+        Self {
+            sizes,
+            space: figures.as_deref().map(space_of),
+            is_cordoned,
+            dirs,
+            unreadable,
+            tiered,
+        }
     }
 }
 
@@ -88,7 +112,7 @@ pub(crate) async fn disks(cluster: &mut Cluster) -> (BTreeMap<i32, Disks>, Vec<S
                 continue;
             }
         }
-        found.insert(node.id, Disks::of(response.results));
+        found.insert(node.id, Disks::of(response));
     }
     (found, failures)
 }

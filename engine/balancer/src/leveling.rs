@@ -20,6 +20,22 @@ enum Kind {
     Swap,
 }
 
+/// The steps that a search accepts, best first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Choice {
+    /// As `Frugal`, and the target lacks its share of the replica's topic.
+    Spreading,
+    /// It undoes no recent move.
+    Frugal,
+    Any,
+}
+
+#[derive(Clone, Copy)]
+struct Search {
+    kind: Kind,
+    choice: Choice,
+}
+
 fn kinds(load: Load) -> &'static [Kind] {
     match load {
         Load::Bytes => &[Kind::Replica, Kind::Swap],
@@ -53,7 +69,7 @@ impl Placement<'_> {
         let aim = self.bands[load as usize].aim;
         let mut outliers = self.open.clone();
         outliers.retain(|node| self.is_outlier(*node, load));
-        for &kind in kinds(load) {
+        for search in self.searches(load) {
             // A pair that has no step is not searched again in this pass.
             let mut failed = vec![false; self.nodes.len().pow(2)];
             let mut pending = outliers.clone();
@@ -61,7 +77,7 @@ impl Placement<'_> {
                 let distance = |node: &Node| self.deviation(*node, load).abs();
                 pending.retain(|node| distance(node) > aim);
                 let Some(node) = pending.iter().copied().max_by_key(distance) else { break };
-                match self.step_for(node, load, kind, &mut failed) {
+                match self.step_for(node, load, search, &mut failed) {
                     Some(step) => self.take(step, reason),
                     None => pending.retain(|one| *one != node),
                 }
@@ -69,22 +85,57 @@ impl Placement<'_> {
         }
     }
 
+    /// The searches for a load, in order. Only bytes justify undoing a recent move, as a last resort.
+    fn searches(&self, load: Load) -> Vec<Search> {
+        let is_premature = load == Load::Traffic && self.cluster.has_rough_rates;
+        let kinds =
+            kinds(load).iter().filter(|kind| !is_premature || matches!(kind, Kind::Leadership));
+        let may_waste =
+            load == Load::Bytes && self.cluster.partitions.iter().any(|one| one.origin.is_some());
+        let spreading = matches!(load, Load::Bytes | Load::Replicas)
+            .then_some(Search { kind: Kind::Replica, choice: Choice::Spreading });
+        let all = |choice| kinds.clone().map(move |&kind| Search { kind, choice });
+        spreading
+            .into_iter()
+            .chain(all(Choice::Frugal))
+            .chain(all(Choice::Any).filter(|_| may_waste))
+            .collect()
+    }
+
+    fn accepts(&self, choice: Choice, step: Step) -> bool {
+        let (Transfer::Replica(at) | Transfer::Leadership(at)) = step.transfer;
+        let spreads = || self.topic_shares.lacks(at, step.to, self.cluster.partitions[at].weight());
+        match choice {
+            Choice::Spreading => spreads() && !self.is_wasteful(step),
+            Choice::Frugal => !self.is_wasteful(step),
+            Choice::Any => true,
+        }
+    }
+
     /// Whether any step would bring this broker closer to the mean.
     pub(crate) fn can_level(&self, node: Node, load: Load) -> bool {
-        kinds(load).iter().any(|kind| {
-            self.step_for(node, load, *kind, &mut vec![false; self.nodes.len().pow(2)]).is_some()
+        self.searches(load).into_iter().any(|search| {
+            self.step_for(node, load, search, &mut vec![false; self.nodes.len().pow(2)]).is_some()
         })
     }
 
     /// Finds a step between `node` and another broker, trying the most different broker first.
-    fn step_for(&self, node: Node, load: Load, kind: Kind, failed: &mut [bool]) -> Option<Step> {
+    fn step_for(
+        &self,
+        node: Node,
+        load: Load,
+        search: Search,
+        failed: &mut [bool],
+    ) -> Option<Step> {
         let is_source = self.deviation(node, load) > 0;
         let pair = |other: Node| if is_source { (node, other) } else { (other, node) };
         let gap =
             |(from, to): (Node, Node)| self.nodes[from].load(load) - self.nodes[to].load(load);
         let index = |(from, to): (Node, Node)| from * self.nodes.len() + to;
-        // A swap copies much to gain little, so it stops at the tolerance.
-        if matches!(kind, Kind::Swap) && !self.is_outlier(node, load) {
+        // A swap or a second move copies much to gain little, so it stops at the tolerance.
+        if (search.choice == Choice::Any || matches!(search.kind, Kind::Swap))
+            && !self.is_outlier(node, load)
+        {
             return None;
         }
         loop {
@@ -95,14 +146,14 @@ impl Placement<'_> {
             if gap((from, to)) <= self.bands[load as usize].aim {
                 return None;
             }
-            match self.step_between(from, to, load, kind) {
+            match self.step_between(from, to, load, search) {
                 Some(step) => return Some(step),
                 None => failed[index((from, to))] = true,
             }
         }
     }
 
-    fn step_between(&self, from: Node, to: Node, load: Load, kind: Kind) -> Option<Step> {
+    fn step_between(&self, from: Node, to: Node, load: Load, search: Search) -> Option<Step> {
         let (source, target, aim) =
             (&self.nodes[from], &self.nodes[to], self.bands[load as usize].aim);
         let gap = source.load(load) - target.load(load);
@@ -110,9 +161,10 @@ impl Placement<'_> {
         let ideal = needed.min(gap / 2);
         let most = (SEARCH_BUDGET / self.open.len().pow(2)).max(CANDIDATES_MIN);
         let step = |transfer: Transfer| Step::new(from, to, transfer);
-        let improves = |step: &Step| self.improves(*step, load);
+        let improves =
+            |step: &Step| self.accepts(search.choice, *step) && self.improves(*step, load);
         let own = if load == Load::Traffic { &source.by_traffic } else { &source.by_bytes };
-        match (kind, load) {
+        match (search.kind, load) {
             (Kind::Leadership, Load::Traffic) => {
                 let all = nearest(&source.led, ideal, gap, most);
                 all.map(|at| step(Transfer::Leadership(at))).find(improves)
@@ -136,7 +188,7 @@ impl Placement<'_> {
                 let swaps = heavy.filter(|at| self.may_move(*at, from, to)).flat_map(|at| {
                     // A swap for traffic exchanges replicas of similar size.
                     let difference = if load == Load::Bytes { ideal } else { 0 };
-                    let split = (self.cluster.partitions[at].bytes - difference, usize::MAX);
+                    let split = (self.cluster.partitions[at].weight() - difference, usize::MAX);
                     let below = target.by_bytes.range(..split).rev().take(SWAP_PARTNERS);
                     let partners = below.chain(target.by_bytes.range(split..).take(SWAP_PARTNERS));
                     let step = step(Transfer::Replica(at));
@@ -152,7 +204,7 @@ impl Placement<'_> {
 
     fn bytes_of(&self, transfer: Transfer) -> i64 {
         match transfer {
-            Transfer::Replica(at) => self.cluster.partitions[at].bytes,
+            Transfer::Replica(at) => self.cluster.partitions[at].copy_bytes(),
             Transfer::Leadership(_) => 0,
         }
     }

@@ -1,8 +1,10 @@
 //! The assignment that a plan is building, with each broker's load and the penalties of the goals.
 
-use crate::cluster::{Broker, Cluster, Mobility, Role};
-use crate::goals::{Batch, Goal};
+use crate::cluster::{Broker, Cluster, Directory, Mobility, Partition, Role, Throttle};
+use crate::goals::{Batch, DirectoryMove, Goal};
 use crate::goals::{FULL_PERCENT, TOLERANCE_PERCENT};
+use crate::throttle::Budget;
+use crate::topic_shares::TopicShares;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +15,12 @@ pub(crate) type ByWeight = BTreeSet<(i64, usize)>;
 
 /// A goal levels brokers to within this distance of the mean. It is below the tolerance, so that a
 /// little growth does not start another move.
-const AIM_PERCENT: i64 = 10;
+pub(crate) const AIM_PERCENT: i64 = 10;
 /// Only repairs and rack moves fill a broker beyond this share, for the same reason.
 pub(crate) const FILL_PERCENT: i64 = 80;
 /// Smaller differences are never an imbalance, however empty or idle the cluster is.
-const BYTES_FLOOR: i64 = 256 * 1024;
-const TRAFFIC_FLOOR: i64 = 100_000;
+pub(crate) const BYTES_FLOOR: i64 = 256 * 1024;
+pub(crate) const TRAFFIC_FLOOR: i64 = 100_000;
 /// The smallest partitions weigh nothing if together they are below this share of a broker's mean.
 const NEGLIGIBLE_PERCENT: i64 = 3;
 /// The weight of one leader or replica, so that a mean count keeps its fraction.
@@ -50,16 +52,29 @@ impl Band {
     }
 }
 
+/// What counts against the room of a log directory.
+#[derive(Clone, Copy)]
+pub(crate) struct Fill {
+    /// The size of the replicas that the plan moves into it from other directories.
+    pub(crate) arrived: i64,
+    /// The sum of the peaks of those and of its initial replicas.
+    pub(crate) peak: i64,
+}
+
 /// A broker under the current assignment.
 pub(crate) struct NodeState {
     pub(crate) broker: Broker,
     /// Brokers without a rack share one number.
     pub(crate) rack: usize,
-    /// The size of its replicas, including the negligible ones.
-    pub(crate) bytes: i64,
+    /// The size of its replicas before the plan, including the negligible ones.
     initial_bytes: i64,
-    /// The size of the replicas that the plan adds.
-    intake: i64,
+    /// The space that the replicas which the plan adds need, and the bytes that they copy.
+    pub(crate) intake: i64,
+    copied: i64,
+    /// The bytes by which its initial and added replicas grow until their peaks.
+    growth: i64,
+    /// One for each of its log directories.
+    pub(crate) fills: Vec<Fill>,
     loads: Loads,
     /// The replicas that leveling may move, by bytes and by traffic, and those that it leads.
     pub(crate) by_bytes: ByWeight,
@@ -84,6 +99,12 @@ impl NodeState {
         let intake = self.intake + bytes;
         self.broker.space.is_none_or(|space| intake < space.intake_max)
             && self.initial_bytes + intake < self.limit(percent.min(FULL_PERCENT))
+    }
+
+    /// Whether a new replica also fits when all are at their peaks, so that it need not leave again.
+    pub(crate) fn has_lasting_room(&self, one: &Partition) -> bool {
+        let peak = self.initial_bytes + self.intake + self.growth + one.peak();
+        self.has_room(one.needed_bytes(), FILL_PERCENT) && peak < self.limit(FILL_PERCENT)
     }
 }
 
@@ -119,8 +140,12 @@ pub(crate) struct Placement<'c> {
     pub(crate) reasons: Vec<Option<Goal>>,
     /// The bytes and the rate up to which a partition weighs nothing.
     negligible: (i64, i64),
+    pub(crate) topic_shares: TopicShares,
     pub(crate) bands: [Band; 4],
-    batch: Option<Batch>,
+    pub(crate) batch: Option<Batch>,
+    /// What the moves of a batch take of the throttles, or `None` if no broker has one.
+    budget: Option<Budget>,
+    pub(crate) directory_moves: Vec<DirectoryMove>,
     /// The number of assignments so far, and whether they have filled the batch.
     pub(crate) steps: usize,
     pub(crate) is_batch_full: bool,
@@ -138,7 +163,9 @@ fn node_states(cluster: &Cluster) -> Vec<NodeState> {
     let state = |broker: Broker| NodeState {
         rack: racks.iter().position(|rack| *rack == broker.rack).expect("its own rack is listed"),
         broker,
-        bytes: 0,
+        copied: 0,
+        growth: 0,
+        fills: Vec::new(),
         initial_bytes: 0,
         intake: 0,
         loads: Loads::default(),
@@ -171,7 +198,8 @@ impl<'c> Placement<'c> {
         let open: Vec<Node> =
             (0..nodes.len()).filter(|at| nodes[*at].broker.role == Role::Open).collect();
         let node = |id: &i32| nodes.partition_point(|one| one.broker.id < *id);
-        let sizes = all.iter().map(|one| (one.bytes, one.bytes * one.replication_factor as i64));
+        let sizes =
+            all.iter().map(|one| (one.weight(), one.weight() * one.replication_factor as i64));
         let rates = all.iter().map(|one| (one.rate, one.rate * 2 * one.replication_factor as i64));
         let mut placement = Self {
             cluster,
@@ -181,10 +209,17 @@ impl<'c> Placement<'c> {
                 negligible_up_to(sizes.collect(), open.len(), BYTES_FLOOR),
                 negligible_up_to(rates.collect(), open.len(), TRAFFIC_FLOOR),
             ),
+            topic_shares: TopicShares::new(all, nodes.len(), open.len()),
             nodes,
             open,
             bands: Default::default(),
             batch,
+            budget: cluster
+                .brokers
+                .iter()
+                .any(|one| one.throttle != Throttle::default())
+                .then(Budget::default),
+            directory_moves: Vec::new(),
             steps: 0,
             is_batch_full: false,
             examined: Cell::new(0),
@@ -194,8 +229,36 @@ impl<'c> Placement<'c> {
                 placement.account(at, placement.replicas[at][slot], slot == 0, 1);
             }
         }
-        placement.nodes.iter_mut().for_each(|node| node.initial_bytes = node.bytes);
+        placement.measure_disks();
         placement
+    }
+
+    /// Sets each broker's initial size. One that lists no log directories gets a single one.
+    fn measure_disks(&mut self) {
+        let mut held = vec![Vec::new(); self.nodes.len()];
+        for (at, one) in self.cluster.partitions.iter().enumerate() {
+            self.replicas[at].iter().for_each(|node| held[*node].push((at, one.bytes)));
+        }
+        for (state, replicas) in self.nodes.iter_mut().zip(held) {
+            let directories = &mut state.broker.directories;
+            if let Some(space) = state.broker.space.filter(|_| directories.is_empty()) {
+                let used = replicas.iter().map(|(_, bytes)| bytes).sum();
+                directories.push(Directory {
+                    used,
+                    free: space.free,
+                    replicas,
+                    ..Directory::default()
+                });
+            }
+            let growth =
+                |(at, bytes): &(usize, i64)| (self.cluster.partitions[*at].peak() - bytes).max(0);
+            state.initial_bytes = directories.iter().map(|dir| dir.used).sum();
+            let peak = |dir: &Directory| dir.used + dir.replicas.iter().map(growth).sum::<i64>();
+            state.fills =
+                directories.iter().map(|dir| Fill { arrived: 0, peak: peak(dir) }).collect();
+            state.growth =
+                state.fills.iter().map(|one| one.peak).sum::<i64>() - state.initial_bytes;
+        }
     }
 
     /// Computes the bands. The caller has finished the repairs, which change the means.
@@ -210,7 +273,7 @@ impl<'c> Placement<'c> {
     }
 
     pub(crate) fn is_negligible(&self, at: usize) -> bool {
-        self.cluster.partitions[at].bytes <= self.negligible.0
+        self.cluster.partitions[at].weight() <= self.negligible.0
     }
 
     pub(crate) fn is_free(&self, at: usize) -> bool {
@@ -223,7 +286,7 @@ impl<'c> Placement<'c> {
 
     fn weights(&self, at: usize, is_leader: bool) -> Loads {
         let one = &self.cluster.partitions[at];
-        let bytes = if self.is_negligible(at) { 0 } else { one.bytes };
+        let bytes = if self.is_negligible(at) { 0 } else { one.weight() };
         let traffic = if one.rate <= self.negligible.1 { 0 } else { one.traffic(is_leader) };
         [bytes, traffic, UNIT * i64::from(is_leader), UNIT]
     }
@@ -231,10 +294,12 @@ impl<'c> Placement<'c> {
     /// Adds a replica to a broker's loads with `sign` 1, or removes it with -1.
     fn account(&mut self, at: usize, node: Node, is_leader: bool, sign: i64) {
         let (weights, one) = (self.weights(at, is_leader), &self.cluster.partitions[at]);
+        self.topic_shares.add(at, node, sign * one.weight());
         let state = &mut self.nodes[node];
-        state.bytes += sign * one.bytes;
         if !one.replicas.contains(&state.broker.id) {
-            state.intake += sign * one.bytes;
+            state.intake += sign * one.needed_bytes();
+            state.growth += sign * (one.peak() - one.needed_bytes());
+            state.copied += sign * one.copy_bytes();
         }
         state.loads.iter_mut().zip(weights).for_each(|(load, weight)| *load += sign * weight);
         let [bytes, traffic, ..] = weights;
@@ -266,22 +331,75 @@ impl<'c> Placement<'c> {
         self.steps += 1;
         self.is_batch_full |= self.batch.is_some_and(|batch| {
             self.steps >= batch.moves
-                || replicas.iter().any(|node| self.nodes[*node].intake >= batch.bytes_per_broker)
+                || replicas.iter().any(|node| self.nodes[*node].copied >= batch.bytes_per_broker)
         });
         self.replicas[at] = replicas;
         self.reasons[at] = Some(self.reasons[at].map_or(reason, |earlier| earlier.min(reason)));
     }
 
-    pub(crate) fn take(&mut self, Step { from, to, transfer, back }: Step, reason: Goal) {
+    /// The new replicas of each partition that a step changes.
+    fn assignments(&self, Step { from, to, transfer, back }: Step) -> Vec<(usize, Vec<Node>)> {
         let (Transfer::Replica(at) | Transfer::Leadership(at)) = transfer;
-        for at in std::iter::once(at).chain(back) {
-            let other = |node: &Node| match *node {
-                node if node == from => to,
-                node if node == to => from,
-                node => node,
-            };
-            self.assign(at, self.replicas[at].iter().map(other).collect(), reason);
+        let other = |node: &Node| match *node {
+            node if node == from => to,
+            node if node == to => from,
+            node => node,
+        };
+        let changed = std::iter::once(at).chain(back);
+        changed.map(|at| (at, self.replicas[at].iter().map(other).collect())).collect()
+    }
+
+    pub(crate) fn take(&mut self, step: Step, reason: Goal) {
+        self.assign_all(self.assignments(step), reason);
+    }
+
+    /// Makes these assignments, or ends the batch instead if its throttles are used up.
+    pub(crate) fn assign_all(&mut self, all: Vec<(usize, Vec<Node>)>, reason: Goal) {
+        if let Some(mut budget) = self.budget.clone().filter(|_| self.batch.is_some()) {
+            if !self.admit(&mut budget, &all) {
+                self.is_batch_full = true;
+                return;
+            }
+            self.budget = Some(budget);
         }
+        all.into_iter().for_each(|(at, replicas)| self.assign(at, replicas, reason));
+    }
+
+    fn admit(&self, budget: &mut Budget, assignments: &[(usize, Vec<Node>)]) -> bool {
+        assignments.iter().all(|(at, replicas)| {
+            let one = &self.cluster.partitions[*at];
+            let ids = replicas.iter().map(|node| self.nodes[*node].broker.id);
+            budget.admit(
+                self.cluster,
+                one,
+                &Vec::from_iter(ids.filter(|id| !one.replicas.contains(id))),
+            )
+        })
+    }
+
+    /// Whether a new replica on `to` can catch up, beside any new ones among `others`.
+    pub(crate) fn can_copy(&self, at: usize, others: impl Iterator<Item = Node>, to: Node) -> bool {
+        let one = &self.cluster.partitions[at];
+        let is_unthrottled = self.budget.is_none() || one.recent_rate == 0;
+        one.obstacle.is_none()
+            && (is_unthrottled
+                || self.admit(&mut Budget::default(), &[(at, others.chain([to]).collect())]))
+    }
+
+    /// Whether a step discards a replica that the balancer has recently copied, or restores one that
+    /// it has recently removed.
+    pub(crate) fn is_wasteful(&self, Step { from, to, transfer, back }: Step) -> bool {
+        let undoes = |at: usize, from: Node, to: Node| {
+            let one = &self.cluster.partitions[at];
+            let [from, to] = [from, to].map(|node| self.nodes[node].broker.id);
+            let is_costly = one.rate > 0 || !self.is_negligible(at);
+            one.origin.as_ref().filter(|_| is_costly).is_some_and(|origin| {
+                one.replicas.contains(&from) && !origin.contains(&from)
+                    || !one.replicas.contains(&to) && origin.contains(&to)
+            })
+        };
+        matches!(transfer, Transfer::Replica(at) if undoes(at, from, to))
+            || back.is_some_and(|at| undoes(at, to, from))
     }
 
     /// The number of a partition's replicas in the rack of `node`, not counting the one on `except`.
@@ -292,15 +410,22 @@ impl<'c> Placement<'c> {
 
     /// Whether a replica can move without harm to its rack spread or to the target's free space.
     pub(crate) fn may_move(&self, at: usize, from: Node, to: Node) -> bool {
+        self.may_replace(at, from, to)
+            && self.nodes[to].has_lasting_room(&self.cluster.partitions[at])
+    }
+
+    /// As `may_move`, without regard to the target's free space.
+    pub(crate) fn may_replace(&self, at: usize, from: Node, to: Node) -> bool {
         let replicas = &self.replicas[at];
         self.examined.set(self.examined.get() + 1);
         !replicas.contains(&to)
             && self.rack_mates(replicas, to, from) <= self.rack_mates(replicas, from, from)
-            && self.nodes[to].has_room(self.cluster.partitions[at].bytes, FILL_PERCENT)
+            && self.can_copy(at, replicas.iter().copied().filter(|node| *node != from), to)
     }
 
     /// The change of each penalty, or `None` if the step is not allowed.
-    pub(crate) fn effect(&self, Step { from, to, transfer, back }: Step) -> Option<[i128; 4]> {
+    pub(crate) fn effect(&self, step: Step) -> Option<[i128; 4]> {
+        let Step { from, to, transfer, back } = step;
         let minus = |a: Loads, b: Loads| std::array::from_fn(|load| a[load] - b[load]);
         let replica = |at: usize, from: Node, to: Node| {
             self.may_move(at, from, to).then(|| self.weights(at, self.replicas[at][0] == from))
@@ -310,13 +435,16 @@ impl<'c> Placement<'c> {
             Transfer::Leadership(at) => {
                 self.examined.set(self.examined.get() + 1);
                 let is_follower = self.replicas[at][1..].contains(&to);
-                // A full broker cannot append, so it must not lead.
-                (is_follower && self.nodes[to].broker.space.is_none_or(|space| space.free > 0))
+                (is_follower && self.nodes[to].broker.can_append(at))
                     .then(|| minus(self.weights(at, true), self.weights(at, false)))?
             }
         };
         if let Some(at) = back {
             moved = minus(moved, replica(at, to, from)?);
+            if self.budget.is_some() && !self.admit(&mut Budget::default(), &self.assignments(step))
+            {
+                return None;
+            }
         }
         Some(std::array::from_fn(|load| {
             let (band, moved) = (self.bands[load], moved[load]);

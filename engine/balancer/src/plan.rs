@@ -1,7 +1,7 @@
 //! Runs the goals in their order, and describes the result.
 
-use crate::cluster::{Cluster, Mobility, Role};
-use crate::goals::{Batch, Goal};
+use crate::cluster::{Cluster, Mobility, Obstacle, Role, Scope};
+use crate::goals::{Batch, DirectoryMove, Goal};
 use crate::placement::{Load, Node, Placement};
 use crate::racks::{open_racks, rack_violations};
 use std::collections::BTreeMap;
@@ -28,6 +28,12 @@ pub enum Shortfall {
     TooFewBrokers(Vec<usize>),
     /// No suitable broker has room for a replica that these partitions need.
     NoRoom(Vec<usize>),
+    /// These partitions must leave a broker or get another replication factor, and cannot.
+    Blocked(Obstacle, Vec<usize>),
+    /// These partitions cannot move, which may be why another goal is not met.
+    Immovable(Obstacle, Vec<usize>),
+    /// These log directories stay overfull, on brokers that have several.
+    OverfullDirectories(Vec<(i32, String)>),
     /// Only these open brokers have no rack, so the plan does not repair the rack spread.
     MissingRacks(Vec<i32>),
     /// Some partitions have more replicas than there are racks.
@@ -45,11 +51,13 @@ pub enum Shortfall {
     Imbalanced(Vec<i32>),
 }
 
-/// The changes that balance a cluster. They are safe to run at once.
+/// The changes that balance a cluster. The disks have room for all of them at once.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
     /// In the order of the partitions.
     pub changes: Vec<Change>,
+    /// The moves within brokers. No change removes their replicas.
+    pub directory_moves: Vec<DirectoryMove>,
     /// Empty if the plan filled its batch, because more changes then follow.
     pub shortfalls: Vec<Shortfall>,
     /// The number of candidate moves that the planner examined.
@@ -57,7 +65,13 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The cluster after the changes have completed.
+    /// Whether it moves nothing.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.changes.is_empty() && self.directory_moves.is_empty()
+    }
+
+    /// The cluster after the changes have completed, without the brokers' log directories.
     #[must_use]
     pub fn applied_to(&self, before: &Cluster) -> Cluster {
         let mut after = before.clone();
@@ -68,6 +82,7 @@ impl Plan {
         }
         let (old, new) = (usage(before), usage(&after));
         for broker in &mut after.brokers {
+            broker.directories.clear();
             let growth = new[&broker.id].bytes - old[&broker.id].bytes;
             if let Some(space) = &mut broker.space {
                 space.free -= growth;
@@ -112,10 +127,14 @@ pub fn usage(cluster: &Cluster) -> BTreeMap<i32, Usage> {
 #[must_use]
 pub fn plan(cluster: &Cluster, batch: Option<Batch>) -> Plan {
     let mut placement = Placement::new(cluster, batch);
-    placement.repair();
+    if cluster.scope >= Scope::Repairs {
+        placement.repair();
+    }
     placement.set_bands();
+    // A disk that rejects writes cannot wait for many batches of rack moves.
+    placement.free_space();
     // A later goal can open a step for an earlier one, so the passes repeat until one is idle.
-    while !placement.is_batch_full {
+    while cluster.scope == Scope::All && !placement.is_batch_full {
         let steps = placement.steps;
         placement.spread_over_racks();
         placement.free_space();
@@ -129,6 +148,9 @@ pub fn plan(cluster: &Cluster, batch: Option<Batch>) -> Plan {
             break;
         }
     }
+    if cluster.scope >= Scope::Directories {
+        placement.level_directories();
+    }
     let id = |node: &Node| placement.nodes[*node].broker.id;
     let change = |(partition, reason): (usize, &Option<Goal>)| {
         let reason = (*reason)?;
@@ -140,17 +162,68 @@ pub fn plan(cluster: &Cluster, batch: Option<Batch>) -> Plan {
         (!is_same).then_some(Change { partition, replicas, reason })
     };
     let changes = placement.reasons.iter().enumerate().filter_map(change).collect();
-    let mut plan = Plan { changes, shortfalls: Vec::new(), examined: placement.examined.get() };
+    let mut directory_moves = placement.directory_moves.clone();
+    directory_moves
+        .retain(|one| placement.replicas[one.partition].iter().any(|node| id(node) == one.broker));
+    let mut plan = Plan {
+        changes,
+        directory_moves,
+        shortfalls: Vec::new(),
+        examined: placement.examined.get(),
+    };
     if !placement.is_batch_full {
         plan.shortfalls = shortfalls(&placement, &plan.applied_to(cluster));
     }
     plan
 }
 
+/// Why a partition can get no further replica, whatever the space.
+fn obstacle(placement: &Placement<'_>, at: usize) -> Option<Obstacle> {
+    let replicas = &placement.replicas[at];
+    let mut targets = placement.open.iter().filter(|node| !replicas.contains(node)).peekable();
+    let is_too_busy = targets.peek().is_some()
+        && targets.all(|to| !placement.can_copy(at, replicas.iter().copied(), *to));
+    placement.cluster.partitions[at].obstacle.or(is_too_busy.then_some(Obstacle::Throttle))
+}
+
+/// The partitions with an obstacle: those that need a repair, and the others if `has_unmet_goal`.
+fn obstructed(placement: &Placement<'_>, has_unmet_goal: bool) -> Vec<Shortfall> {
+    let mut all: BTreeMap<(bool, Obstacle), Vec<usize>> = BTreeMap::new();
+    for at in 0..placement.replicas.len() {
+        let needs_repair = placement.needs_repair(at);
+        if (needs_repair || has_unmet_goal && placement.reasons[at].is_none())
+            && let Some(obstacle) = obstacle(placement, at)
+        {
+            all.entry((needs_repair, obstacle)).or_default().push(at);
+        }
+    }
+    let shortfall = |((needs_repair, obstacle), partitions)| match needs_repair {
+        true => Shortfall::Blocked(obstacle, partitions),
+        false => Shortfall::Immovable(obstacle, partitions),
+    };
+    all.into_iter().map(shortfall).collect()
+}
+
+/// The overfull brokers that have one log directory, and the overfull directories of the others.
+fn overfull(placement: &Placement<'_>) -> (Vec<i32>, Vec<(i32, String)>) {
+    let (mut brokers, mut directories) = (Vec::new(), Vec::new());
+    for &node in &placement.open {
+        let broker = &placement.nodes[node].broker;
+        for dir in placement.overfull_directories(node) {
+            match broker.directories.len() {
+                1 => brokers.push(broker.id),
+                _ => directories.push((broker.id, broker.directories[dir].path.clone())),
+            }
+        }
+    }
+    (brokers, directories)
+}
+
 fn shortfalls(placement: &Placement<'_>, after: &Cluster) -> Vec<Shortfall> {
     let partitions = &after.partitions;
     let unrepaired = (0..partitions.len())
-        .filter(|at| partitions[*at].mobility != Mobility::Pinned && placement.needs_repair(*at));
+        .filter(|at| partitions[*at].mobility != Mobility::Pinned && placement.needs_repair(*at))
+        .filter(|at| after.scope >= Scope::Repairs && obstacle(placement, *at).is_none());
     let (too_few, no_room) = unrepaired.partition(|at: &usize| {
         let is_closed = |node: &&Node| placement.nodes[**node].broker.role == Role::Closed;
         let closed = placement.replicas[*at].iter().filter(is_closed).count();
@@ -164,7 +237,15 @@ fn shortfalls(placement: &Placement<'_>, after: &Cluster) -> Vec<Shortfall> {
     rackless
         .retain(|_| after.brokers.iter().any(|one| one.role == Role::Open && one.rack.is_some()));
     let mut violations = rack_violations(after);
-    violations.retain(|at| placement.is_free(*at));
+    let has_violations = !violations.is_empty();
+    violations.retain(|at| {
+        after.scope == Scope::All && placement.is_free(*at) && obstacle(placement, *at).is_none()
+    });
+    let imbalanced =
+        brokers(&|node| after.scope == Scope::All && placement.is_outlier(node, Load::Bytes));
+    let (full_brokers, full_directories) = overfull(placement);
+    let has_unmet_goal =
+        has_violations || imbalanced.len() + full_brokers.len() + full_directories.len() > 0;
     let racks = open_racks(after).map_or(0, |racks| racks.len());
     let replication_factor = partitions.iter().map(|one| one.replicas.len()).max().unwrap_or(0);
     fn any<T>(kind: fn(Vec<T>) -> Shortfall, affected: Vec<T>) -> Option<Shortfall> {
@@ -178,10 +259,11 @@ fn shortfalls(placement: &Placement<'_>, after: &Cluster) -> Vec<Shortfall> {
             .contains(&racks)
             .then_some(Shortfall::TooFewRacks { racks, replication_factor }),
         any(Shortfall::RackViolations, violations),
-        any(Shortfall::Overfull, brokers(&|node| placement.is_overfull(node))),
-        any(Shortfall::Imbalanced, brokers(&|node| placement.is_outlier(node, Load::Bytes))),
+        any(Shortfall::Overfull, full_brokers),
+        any(Shortfall::OverfullDirectories, full_directories),
+        any(Shortfall::Imbalanced, imbalanced),
     ];
-    all.into_iter().flatten().collect()
+    all.into_iter().flatten().chain(obstructed(placement, has_unmet_goal)).collect()
 }
 
 /// The brokers whose bytes are outside the tolerance although a move would help, each with its

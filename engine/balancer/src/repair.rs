@@ -1,9 +1,9 @@
-//! The steps that come before leveling: draining brokers, replication factors and free space.
+//! The steps that come before leveling: draining brokers and setting replication factors.
 
 use crate::cluster::{Mobility, Role};
 use crate::goals::FULL_PERCENT;
 use crate::goals::Goal;
-use crate::placement::{FILL_PERCENT, Load, Node, Placement, Step, Transfer};
+use crate::placement::{Load, Node, Placement};
 use std::cmp::Reverse;
 
 impl Placement<'_> {
@@ -32,9 +32,8 @@ impl Placement<'_> {
             let replicas = self.repaired(at);
             if replicas != self.replicas[at] {
                 let is_drained = self.replicas[at].iter().any(|node| self.must_leave(*node));
-                self.assign(
-                    at,
-                    replicas,
+                self.assign_all(
+                    vec![(at, replicas)],
                     if is_drained { Goal::Drain } else { Goal::ReplicationFactor },
                 );
             }
@@ -75,7 +74,7 @@ impl Placement<'_> {
     pub(crate) fn burden(&self, at: usize, node: Node) -> (bool, i64, i64) {
         let state = &self.nodes[node];
         let bytes = if self.is_negligible(at) { 0 } else { state.load(Load::Bytes) };
-        let is_tight = !state.has_room(self.cluster.partitions[at].bytes, FILL_PERCENT);
+        let is_tight = !state.has_lasting_room(&self.cluster.partitions[at]);
         (is_tight, bytes, state.load(Load::Replicas))
     }
 
@@ -87,40 +86,18 @@ impl Placement<'_> {
         others: &[Node],
         needs_best_rack: bool,
     ) -> Option<Node> {
-        let bytes = self.cluster.partitions[at].bytes;
+        let bytes = self.cluster.partitions[at].needed_bytes();
         self.examined.set(self.examined.get() + 1);
+        let is_fit = |node: &Node| {
+            self.nodes[*node].has_room(bytes, FULL_PERCENT)
+                && self.can_copy(at, others.iter().copied(), *node)
+        };
         let rank = |node: &Node| {
-            let lacks_room = !self.nodes[*node].has_room(bytes, FULL_PERCENT);
+            let is_unfit = !is_fit(node);
             let mates = self.rack_mates(others, *node, *node);
-            (lacks_room && !needs_best_rack, mates, lacks_room, self.burden(at, *node))
+            (is_unfit && !needs_best_rack, mates, is_unfit, self.burden(at, *node))
         };
         let best = self.open.iter().copied().filter(|node| !others.contains(node)).min_by_key(rank);
-        best.filter(|node| self.nodes[*node].has_room(bytes, FULL_PERCENT))
-    }
-
-    pub(crate) fn is_overfull(&self, node: Node) -> bool {
-        self.nodes[node].bytes > self.nodes[node].limit(FULL_PERCENT)
-    }
-
-    /// Moves replicas off each overfull broker, until it is at the fill limit.
-    pub(crate) fn free_space(&mut self) {
-        let mut overfull = self.open.clone();
-        overfull.retain(|node| self.is_overfull(*node));
-        for from in overfull {
-            let excess =
-                |this: &Self| this.nodes[from].bytes - this.nodes[from].limit(FILL_PERCENT);
-            let mut left = self.nodes[from].by_bytes.clone();
-            left.retain(|(bytes, _)| *bytes > 0);
-            while excess(self) > 0 && !self.is_batch_full {
-                // The smallest replica that is enough, or else the largest.
-                let enough = left.range((excess(self), 0)..).next();
-                let Some(&(bytes, at)) = enough.or(left.last()) else { break };
-                left.remove(&(bytes, at));
-                let targets = self.open.iter().copied().filter(|to| self.may_move(at, from, *to));
-                if let Some(to) = targets.min_by_key(|to| self.burden(at, *to)) {
-                    self.take(Step::new(from, to, Transfer::Replica(at)), Goal::FreeSpace);
-                }
-            }
-        }
+        best.filter(is_fit)
     }
 }

@@ -1,5 +1,9 @@
 //! Seeded property tests of the planner, and the cases that show each goal.
 
+mod disks;
+mod obstacles;
+mod settling;
+
 use crate::*;
 use runtime::random::{Random, for_fuzzing};
 use std::collections::BTreeSet;
@@ -23,7 +27,11 @@ fn cluster(racks: &[&str], partitions: &[(&[i32], i64)]) -> Cluster {
         bytes: size * MB,
         ..Partition::default()
     };
-    Cluster { brokers: brokers(racks), partitions: (0..).zip(partitions).map(partition).collect() }
+    Cluster {
+        brokers: brokers(racks),
+        partitions: (0..).zip(partitions).map(partition).collect(),
+        ..Cluster::default()
+    }
 }
 
 fn with_free(cluster: &mut Cluster, megabytes: &[i64]) {
@@ -75,7 +83,7 @@ fn loaded(
             ..Partition::default()
         }
     };
-    Cluster { brokers, partitions: (0..count).map(partition).collect() }
+    Cluster { brokers, partitions: (0..count).map(partition).collect(), ..Cluster::default() }
 }
 
 fn racked(count: u64, racks: u64) -> Vec<Broker> {

@@ -26,10 +26,12 @@ impl Placement<'_> {
         counts
     }
 
-    /// Takes the first of these steps that evens out `counts` and raises no goal's penalty.
+    /// Takes the first of these steps that evens out `counts`, undoes no recent move and raises no
+    /// goal's penalty.
     fn take_first(&mut self, steps: Vec<Step>, counts: &mut [usize], reason: Goal) {
         let is_harmless = |step: &Step| {
-            self.effect(*step).is_some_and(|effect| effect.iter().all(|change| *change <= 0))
+            !self.is_wasteful(*step)
+                && self.effect(*step).is_some_and(|effect| effect.iter().all(|change| *change <= 0))
         };
         if let Some(step) = steps.into_iter().find(is_harmless).filter(|_| !self.is_batch_full) {
             counts[step.from] -= 1;

@@ -1,7 +1,6 @@
 //! The checks of `weir cluster health` for rack spread and balance. They warn and never fail,
 //! because such a cluster serves all requests.
 
-use super::balance::history::History;
 use super::balance::observation::Observation;
 use super::check::Check;
 use super::known::registered;
@@ -32,10 +31,15 @@ pub(super) async fn run(
     }
     let sizes_unknown =
         seen.disks.is_empty().then(|| "not every broker reports its sizes".to_owned());
-    let model = seen.model(&History::default(), |id| seen.default_role(id));
+    let mut model = seen.model(|id| seen.default_role(id));
+    let mut imbalanced = balancer::imbalanced_brokers(&model);
+    // No move helps a broker that is small only because its tiered replicas are new.
+    seen.record(&mut balancer::History::default(), &mut model);
+    let lasting = balancer::imbalanced_brokers(&model);
+    imbalanced.retain(|(id, _)| lasting.iter().any(|(other, _)| other == id));
     let name = |at: usize| format!("{}-{}", model.partitions[at].topic, model.partitions[at].index);
     let violations: Vec<String> = balancer::rack_violations(&model).into_iter().map(name).collect();
-    let imbalanced: Vec<String> = balancer::imbalanced_brokers(&model)
+    let imbalanced: Vec<String> = imbalanced
         .into_iter()
         .map(|(id, percent)| format!("broker {id} ({percent:+}% bytes)"))
         .collect();

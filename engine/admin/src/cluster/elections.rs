@@ -40,11 +40,13 @@ pub(super) async fn elect(
 pub(super) async fn elect_preferred(
     cluster: &mut Cluster,
     partitions: &BTreeMap<Partition, MetadataPartition>,
-    may_lead: impl Fn(i32) -> bool,
+    may_lead: impl Fn(&Partition, i32) -> bool,
 ) -> Result<usize, String> {
     let mut wanted: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-    for ((topic, index), one) in partitions {
-        let is_due = |id: &i32| *id != one.leader_id && one.isr_nodes.contains(id) && may_lead(*id);
+    for (partition @ (topic, index), one) in partitions {
+        let is_due = |id: &i32| {
+            *id != one.leader_id && one.isr_nodes.contains(id) && may_lead(partition, *id)
+        };
         if one.replica_nodes.first().is_some_and(is_due) {
             wanted.entry(topic.clone()).or_default().push(*index);
         }

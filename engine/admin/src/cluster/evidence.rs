@@ -115,8 +115,9 @@ impl Evidence {
         let left = ids.iter().map(|id| (id, self.replicas_on(*id))).filter(|(_, count)| *count > 0);
         let left = left.map(|(id, count)| {
             format!(
-                "broker {id} still has {count} replicas and cannot be removed; they are offline, have \
-                 no room elsewhere, or belong to reassignments that `weir cluster reassign verify` lists"
+                "broker {id} still has {count} replicas and cannot be removed; they are offline, cannot \
+                 move, have no room elsewhere, or belong to reassignments that \
+                 `weir cluster reassign verify` lists"
             )
         });
         join_failures(left.chain(sentences(self.faults(None))).collect())

@@ -14,7 +14,7 @@ use wire::messages::{
     DescribableLogDirTopic, DescribeLogDirsResult,
 };
 
-fn address_of(cluster: &Cluster, broker: i32) -> Result<String, String> {
+pub(super) fn address_of(cluster: &Cluster, broker: i32) -> Result<String, String> {
     cluster.address_of(broker).ok_or_else(|| format!("broker {broker} is fenced or unknown"))
 }
 
@@ -97,7 +97,7 @@ pub(super) async fn apply(cluster: &mut Cluster, wanted: &LogDirs) -> Result<(),
     join_failures(failures)
 }
 
-fn request(replicas: &BTreeMap<Partition, String>) -> AlterReplicaLogDirsRequest {
+pub(super) fn request(replicas: &BTreeMap<Partition, String>) -> AlterReplicaLogDirsRequest {
     let mut by_dir: BTreeMap<&String, BTreeMap<&String, Vec<i32>>> = BTreeMap::new();
     for ((topic, index), path) in replicas {
         by_dir.entry(path).or_default().entry(topic).or_default().push(*index);

@@ -165,7 +165,7 @@ async fn verify(
     let (plan, none) = (whole.map(|plan| &*plan.partitions), LogDirs::new());
     let log_dirs = whole.map_or(&none, |plan| &plan.log_dirs);
     if wait {
-        wait_for_reassignments(cluster, plan).await?;
+        wait_for_reassignments(cluster, plan, async |_| {}).await?;
         while plan_dirs::is_any_moving(cluster, log_dirs).await? {
             timer::sleep(POLL_INTERVAL).await;
         }

@@ -6,7 +6,7 @@ use super::progress::Progress;
 use super::throttle;
 use crate::failures::{format_error, join_failures};
 use crate::offsets::Partition;
-use crate::sizes::{self, Sizes};
+use crate::sizes::{self, Disks};
 use client::{Cluster, within};
 use model::ErrorCode;
 use runtime::{clock, timer};
@@ -206,10 +206,12 @@ pub(super) async fn end_throttle<'t>(
 }
 
 /// Waits until none of the plan's partitions is being reassigned. Other reassignments are ignored,
-/// because some, such as those to a shadow replica, never complete.
+/// because some, such as those to a shadow replica, never complete. `diagnose` follows each progress
+/// line.
 pub(super) async fn wait_for_reassignments(
     cluster: &mut Cluster,
     plan: Option<&[PartitionAssignment]>,
+    mut diagnose: impl AsyncFnMut(&mut Cluster),
 ) -> Result<(), String> {
     let mut progress = Progress::default();
     loop {
@@ -219,41 +221,31 @@ pub(super) async fn wait_for_reassignments(
             return Ok(());
         }
         if progress.is_due(clock::now()) {
-            let sizes = within(SIZES_WITHIN, sizes::by_broker(cluster)).await;
+            let sizes = within(SIZES_WITHIN, sizes::disks(cluster)).await;
             let sizes = sizes.filter(|(_, failures)| failures.is_empty()).map(|(sizes, _)| sizes);
-            let left_in = |sizes: &Sizes| {
+            let left_in = |sizes: &BTreeMap<i32, Disks>| {
                 let left = |id: &Partition| bytes_left(sizes, id, &all[id][1]);
                 moving.iter().map(left).sum::<Option<i64>>()
             };
             let details = progress.describe(clock::now(), sizes.as_ref().and_then(left_in));
             print_note(&format!("{} partitions are being reassigned{details}", moving.len()));
+            diagnose(cluster).await;
         }
         timer::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The bytes by which the new replicas are smaller than the largest one, if any size is known.
-fn bytes_left(sizes: &Sizes, id: &Partition, adding: &[i32]) -> Option<i64> {
-    let full = sizes::largest(sizes, id)?;
-    let copied = |broker: &i32| sizes.get(broker).and_then(|replicas| replicas.get(id)).copied();
-    Some(adding.iter().map(|broker| full - copied(broker).unwrap_or(0)).sum())
-}
-
-/// Waits for a started plan to finish, and checks that every partition has its target replicas.
-pub(super) async fn finish_plan(
-    cluster: &mut Cluster,
-    plan: &[PartitionAssignment],
-) -> Result<(), String> {
-    wait_for_reassignments(cluster, Some(plan)).await?;
-    let now = current_assignments(cluster, plan, &BTreeMap::new()).await?;
-    let differs = |one: &&PartitionAssignment| {
-        now.get(&(one.topic.clone(), one.partition)) != Some(&one.replicas)
-    };
-    let differ = plan.iter().filter(differs);
-    let name = |one: &PartitionAssignment| {
-        format!("{}-{} did not reach its target replicas", one.topic, one.partition)
-    };
-    join_failures(differ.map(name).collect())
+/// The bytes that the new replicas have yet to copy, if any size is known.
+pub(super) fn bytes_left(
+    disks: &BTreeMap<i32, Disks>,
+    id: &Partition,
+    adding: &[i32],
+) -> Option<i64> {
+    let largest = *disks.values().filter_map(|one| one.sizes.get(id)).max()?;
+    let full =
+        disks.values().find_map(|one| one.tiered.get(id)).map_or(largest, |one| one.pending_bytes);
+    let copied = |broker: &i32| disks.get(broker).and_then(|one| one.sizes.get(id)).copied();
+    Some(adding.iter().map(|broker| (full - copied(broker).unwrap_or(0)).max(0)).sum())
 }
 
 /// Returns the replicas of every partition. It retries briefly while they differ from the plan,

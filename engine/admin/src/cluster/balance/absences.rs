@@ -1,6 +1,6 @@
 //! Decides when a fenced broker counts as gone, so that the watcher replaces its replicas.
 
-use super::report::some_of;
+use super::shortfalls::some_of;
 use crate::units::display_seconds;
 use runtime::clock::Nanos;
 use std::collections::{BTreeMap, BTreeSet};

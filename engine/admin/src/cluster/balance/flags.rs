@@ -1,5 +1,6 @@
 //! The flags of `weir cluster balance`.
 
+use super::exclusions::Exclusions;
 use crate::units;
 use clap::Args;
 use std::path::PathBuf;
@@ -12,6 +13,12 @@ pub(crate) struct Balance {
     pub(super) without: Vec<i32>,
     #[command(flatten)]
     pub(super) factor: Factor,
+    #[command(flatten)]
+    pub(super) exclusions: Exclusions,
+    /// List the running moves between brokers and between log directories, with their progress and
+    /// what keeps them from finishing
+    #[arg(long, conflicts_with_all = ["without", "replication_factor", "lower_internal", "exclude_topics", "execute", "throttle", "watch", "interval", "replace_after", "heartbeat_file"])]
+    pub(super) status: bool,
     /// Run the reassignment and wait for it; without this flag or --watch the command is a dry run
     #[arg(long)]
     pub(super) execute: bool,

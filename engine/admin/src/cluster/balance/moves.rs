@@ -2,12 +2,14 @@
 
 use super::observation::Observation;
 use super::partition_move::Move;
-use super::throttles;
+use super::throttles::{self, RateMarks};
 use crate::cluster::known::print_note;
 use crate::cluster::plan_file::PartitionAssignment;
-use crate::cluster::reassignments::{ongoing, submit};
+use crate::cluster::reassignments::{alter, ongoing, submit};
+use crate::failures;
 use crate::offsets::Partition;
 use client::Cluster;
+use model::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 
@@ -50,12 +52,28 @@ async fn is_current(
     Ok(moves.iter().all(|one| seen.moving.contains_key(&one.id) || !moving.contains_key(&one.id)))
 }
 
+/// Cancels the reassignments whose incomplete replicas these moves drop. The controller would
+/// otherwise count those among the original replicas, and a later cancellation would keep them.
+async fn cancel_replaced(cluster: &mut Cluster, seen: &Observation, moves: &[Move]) {
+    let is_replaced = |one: &&Move| {
+        seen.moving.get(&one.id).is_some_and(|[_, adding, _]| {
+            adding.iter().any(|id| !one.target.contains(id))
+                && adding.iter().all(|id| !seen.partitions[&one.id].isr_nodes.contains(id))
+        })
+    };
+    let replaced = moves.iter().filter(is_replaced).map(|one| (one.id.clone(), None));
+    if let Err(why) = alter(cluster, replaced).await {
+        print_note(&format!("a reassignment is replaced without being cancelled first: {why}"));
+    }
+}
+
 /// Starts the moves, and returns false instead if the plan is outdated or `may_start` says no.
 pub(super) async fn start(
     cluster: &mut Cluster,
     seen: &Observation,
     moves: &[Move],
     rate: Option<u64>,
+    marks: &mut RateMarks,
     may_start: impl Fn() -> bool,
 ) -> Result<bool, String> {
     let started = async {
@@ -64,19 +82,29 @@ pub(super) async fn start(
             if !is_current(cluster, seen, moves).await? || !may_start() {
                 return Ok(false);
             }
-            throttles::begin(cluster, moves, rate).await?;
+            throttles::begin(cluster, moves, rate, marks).await?;
         }
         if !is_current(cluster, seen, moves).await? || !may_start() {
             return Ok(false);
         }
         let plan: Vec<PartitionAssignment> = moves.iter().map(Move::assignment).collect();
-        submit(cluster, &[], &plan, None, &seen.moving).await.map(|_| true)
+        cancel_replaced(cluster, seen, moves).await;
+        match submit(cluster, &[], &plan, None, &seen.moving).await {
+            // A topic was deleted after the last check.
+            Err(why)
+                if failures::split(&why)
+                    .all(|one| one.contains(&ErrorCode::UnknownTopicOrPartition.name())) =>
+            {
+                Ok(false)
+            }
+            other => other.map(|_| true),
+        }
     };
     let started = started.await;
     if rate.is_some()
         && started != Ok(true)
         && may_start()
-        && let Err(why) = release_throttles(cluster, seen).await
+        && let Err(why) = release_throttles(cluster, seen, marks).await
     {
         print_note(&format!("a throttle may remain until the command runs again: {why}"));
     }
@@ -87,8 +115,9 @@ pub(super) async fn start(
 pub(super) async fn release_throttles(
     cluster: &mut Cluster,
     seen: &Observation,
+    marks: &mut RateMarks,
 ) -> Result<(), String> {
     let moving: BTreeSet<Partition> = ongoing(cluster).await?.into_keys().collect();
     let is_any_active = moving.iter().any(|id| seen.shadows(id).is_empty());
-    throttles::end(cluster, &moving, is_any_active).await
+    throttles::end(cluster, &moving, is_any_active, marks).await
 }

@@ -1,15 +1,18 @@
-//! Reads what the balancer needs to know of a cluster, and turns it into the planner's input.
+//! Reads what the balancer needs to know of a cluster.
 
-use super::history::History;
-use crate::cluster::known::{all_partitions, out_of_sync_replicas, registered};
+use super::topic_settings::{self, TopicSettings};
+use crate::cluster::directories::replicas_in;
+use crate::cluster::known::{all_partitions, registered};
 use crate::cluster::reassignments::{ongoing, shadows_of, without};
 use crate::failures::join_failures;
 use crate::offsets::Partition;
 use crate::sizes::{self, Disks};
-use balancer::{Mobility, Role};
+use balancer::{History, Role};
 use client::Cluster;
+use runtime::clock;
 use std::collections::{BTreeMap, BTreeSet};
-use wire::messages::{DescribeClusterBroker, MetadataPartition};
+use std::time::Duration;
+use wire::messages::{DescribeClusterBroker, DescribeLogDirsResult, MetadataPartition};
 
 /// The state of a cluster at one moment.
 #[derive(Default)]
@@ -20,11 +23,38 @@ pub(crate) struct Observation {
     pub(crate) moving: BTreeMap<Partition, [Vec<i32>; 3]>,
     /// Has every unfenced broker, or none if the ACLs hide the log directories.
     pub(crate) disks: BTreeMap<i32, Disks>,
+    /// Empty until `read_settings`.
+    pub(crate) settings: BTreeMap<String, TopicSettings>,
+    /// The monotonic time at which the sizes were read.
+    pub(crate) at: Duration,
+}
+
+/// A replica that is being copied into another log directory of its broker.
+pub(super) struct FutureReplica<'o> {
+    pub(super) id: Partition,
+    pub(super) broker: i32,
+    pub(super) to: &'o str,
+    pub(super) copied: i64,
+}
+
+fn holds(dir: &DescribeLogDirsResult, (topic, index): &Partition) -> bool {
+    let mut all =
+        dir.topics.iter().filter(|one| one.name == *topic).flat_map(|one| &one.partitions);
+    all.any(|one| one.partition_index == *index && !one.is_future_key)
 }
 
 impl Observation {
     /// Observes these topics, or all if the list is empty.
     pub(super) async fn take(cluster: &mut Cluster, topics: &[String]) -> Result<Self, String> {
+        let (seen, failures) = Self::take_partial(cluster, topics).await?;
+        join_failures(failures).map(|()| seen)
+    }
+
+    /// As `take`, with a failure for each broker whose log directories are missing from the result.
+    pub(super) async fn take_partial(
+        cluster: &mut Cluster,
+        topics: &[String],
+    ) -> Result<(Self, Vec<String>), String> {
         let partitions = all_partitions(cluster, topics.to_vec()).await?;
         let (moving, (_, brokers)) = (ongoing(cluster).await?, registered(cluster).await?);
         let (disks, mut failures) = sizes::disks(cluster).await;
@@ -35,19 +65,47 @@ impl Observation {
                 silent.map(|id| format!("broker {id} has not reported its log directories")),
             );
         }
-        join_failures(failures)?;
-        Ok(Self { brokers, partitions, moving, disks })
+        let at = Duration::from_nanos(clock::now().0);
+        Ok((Self { brokers, partitions, moving, disks, settings: BTreeMap::new(), at }, failures))
     }
 
-    /// The size of each partition's largest replica.
-    pub(super) fn sizes(&self) -> impl Iterator<Item = (&Partition, i64)> {
-        self.partitions.iter().map(|(id, one)| {
-            let sizes = one.replica_nodes.iter().filter_map(|broker| self.size_on(*broker, id));
-            (id, sizes.max().unwrap_or(0))
+    pub(super) async fn read_settings(&mut self, cluster: &mut Cluster) -> Result<(), String> {
+        let topics = self.partitions.keys().map(|(topic, _)| topic.clone()).collect();
+        self.settings = topic_settings::read(cluster, topics).await?;
+        Ok(())
+    }
+
+    /// Adds this observation's model to the history, which completes it with rates and peaks.
+    pub(crate) fn record(&self, history: &mut History, model: &mut balancer::Cluster) {
+        history.observe(self.at, model);
+    }
+
+    pub(super) fn future_replicas(&self) -> impl Iterator<Item = FutureReplica<'_>> {
+        let dirs =
+            self.disks.iter().flat_map(|(id, disks)| disks.dirs.iter().map(move |dir| (*id, dir)));
+        dirs.flat_map(|(broker, dir)| {
+            replicas_in(dir, true).map(move |(topic, one)| FutureReplica {
+                id: (topic.to_owned(), one.partition_index),
+                broker,
+                to: &dir.log_dir,
+                copied: one.partition_size,
+            })
         })
     }
 
-    fn size_on(&self, broker: i32, id: &Partition) -> Option<i64> {
+    /// The log directory of a replica.
+    pub(super) fn directory_of(&self, broker: i32, id: &Partition) -> Option<&str> {
+        let holds = |dir: &&DescribeLogDirsResult| holds(dir, id);
+        self.disks.get(&broker)?.dirs.iter().find(holds).map(|dir| &*dir.log_dir)
+    }
+
+    /// Whether a replica is in a log directory that rejects writes.
+    pub(super) fn is_on_full_disk(&self, broker: i32, id: &Partition) -> bool {
+        let mut dirs = self.disks.get(&broker).into_iter().flat_map(|disks| &disks.dirs);
+        dirs.any(|dir| (dir.is_full || dir.usable_bytes == 0) && holds(dir, id))
+    }
+
+    pub(super) fn size_on(&self, broker: i32, id: &Partition) -> Option<i64> {
         self.disks.get(&broker)?.sizes.get(id).copied()
     }
 
@@ -62,25 +120,6 @@ impl Observation {
 
     pub(super) fn is_cordoned(&self, id: i32) -> bool {
         self.disks.get(&id).is_some_and(|disks| disks.is_cordoned)
-    }
-
-    /// The brokers that have too little free space to complete the replicas that are being added.
-    pub(super) fn overbooked_brokers(&self) -> BTreeSet<i32> {
-        let mut needed: BTreeMap<i32, i64> = BTreeMap::new();
-        for (id, [replicas, adding, _]) in &self.moving {
-            let size = replicas.iter().filter_map(|broker| self.size_on(*broker, id)).max();
-            for &broker in adding {
-                *needed.entry(broker).or_default() +=
-                    size.unwrap_or(0) - self.size_on(broker, id).unwrap_or(0);
-            }
-        }
-        needed.retain(|id, bytes| {
-            self.disks
-                .get(id)
-                .and_then(|disks| disks.space)
-                .is_some_and(|space| space.free <= *bytes)
-        });
-        needed.into_keys().collect()
     }
 
     /// The fenced brokers that a partition's reassignment only adds. Such a move never completes.
@@ -109,60 +148,6 @@ impl Observation {
             self.partitions.iter().flat_map(|(id, one)| self.target(id, one)).collect();
         ids.retain(|id| !self.is_unfenced(*id));
         ids
-    }
-
-    /// The planner's input. Its partitions are in the order of `self.partitions`.
-    pub(crate) fn model(&self, history: &History, role: impl Fn(i32) -> Role) -> balancer::Cluster {
-        let partition = |((id, bytes), one): ((&Partition, i64), &MetadataPartition)| {
-            let (replicas, out_of_sync) = (self.target(id, one), out_of_sync_replicas(one));
-            let mobility = if one.leader_id < 0 || !self.shadows(id).is_empty() {
-                Mobility::Pinned
-            } else if self.moving.contains_key(id) || !out_of_sync.is_empty() {
-                Mobility::RepairOnly
-            } else {
-                Mobility::Free
-            };
-            let (bytes, rate) = history.load(id).unwrap_or((bytes, 0));
-            let (topic, index, replication_factor) = (id.0.clone(), id.1, replicas.len());
-            balancer::Partition {
-                topic,
-                index,
-                replicas,
-                out_of_sync,
-                replication_factor,
-                bytes,
-                rate,
-                mobility,
-            }
-        };
-        let partitions: Vec<_> =
-            self.sizes().zip(self.partitions.values()).map(partition).collect();
-        // A replica that is smaller than its partition will grow, so that space is not free.
-        let mut promised: BTreeMap<i32, i64> = BTreeMap::new();
-        for (id, one) in self.partitions.keys().zip(&partitions) {
-            for &broker in &one.replicas {
-                *promised.entry(broker).or_default() +=
-                    one.bytes - self.size_on(broker, id).unwrap_or(0);
-            }
-        }
-        let mut racks: BTreeMap<i32, Option<String>> =
-            promised.keys().map(|id| (*id, None)).collect();
-        racks.extend(self.brokers.iter().map(|one| (one.broker_id, one.rack.clone())));
-        let broker = |(id, rack): (i32, Option<String>)| {
-            let promised = promised.get(&id).copied().unwrap_or(0);
-            let less = |space: balancer::Space| balancer::Space {
-                free: (space.free - promised).max(0),
-                intake_max: space.intake_max - promised,
-            };
-            let space = self.disks.get(&id).and_then(|disks| disks.space).map(less);
-            balancer::Broker {
-                id,
-                rack: rack.filter(|rack| !rack.is_empty()),
-                role: role(id),
-                space,
-            }
-        };
-        balancer::Cluster { brokers: racks.into_iter().map(broker).collect(), partitions }
     }
 
     /// The role of a broker that the user has not named.

@@ -1,47 +1,49 @@
 //! One run of `weir cluster balance`, and the plan of `weir cluster reassign plan`.
 
 use super::flags::{Balance, Factor};
-use super::history::History;
-use super::lease;
-use super::moves;
 use super::observation::Observation;
 use super::partition_move::Move;
-use super::report::{Report, some_of};
-use super::throttles::{self, Throttles};
+use super::report::Report;
+use super::shortfalls::{self, some_of};
+use super::{execution, lease, limits, status};
 use crate::cluster::elections;
 use crate::cluster::evidence::Evidence;
 use crate::cluster::known::{print_note, quorum};
 use crate::cluster::plan_file::PartitionAssignment;
-use crate::cluster::reassignments::{finish_plan, without};
+use crate::failures::{join_failures, unchanged_if_any};
+use crate::offsets::Partition;
 use crate::view::{Format, print_json, print_line, warn};
-use balancer::{Mobility, Role, Shortfall};
+use balancer::{Goal, History, Mobility, Plan, Role, Scope, Shortfall};
 use client::Cluster;
-use runtime::{clock, timer};
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use runtime::timer;
+use std::collections::BTreeSet;
 
-/// The time over which one run measures traffic.
-const SAMPLE: Duration = Duration::from_secs(2);
-/// The throttled moves of one topic that run at once. More would not fit into its replica lists.
-const THROTTLED_PER_TOPIC: usize = 100;
+/// The number of further plans that one run makes for its log directories.
+const FOLLOW_UPS_MAX: usize = 5;
 /// The number of outdated plans after which the command fails.
 const OUTDATED_MAX: usize = 5;
 
-/// Observes the cluster twice, for the rates.
+/// Observes the cluster twice, for the rates. The caller records the second observation.
 async fn observe(
     cluster: &mut Cluster,
     topics: &[String],
-) -> Result<(Observation, History), String> {
-    let (mut seen, mut history) = (Observation::take(cluster, topics).await?, History::default());
+    history: &mut History,
+) -> Result<Observation, String> {
+    let mut seen = Observation::take(cluster, topics).await?;
+    let has_choice = seen.brokers.len() > 1 || seen.disks.values().any(|one| one.dirs.len() > 1);
     if seen.disks.is_empty() {
         warn(
             "the plan knows neither sizes nor free space, which need the Describe permission on the cluster",
         );
-    } else if seen.brokers.len() > 1 && seen.sizes().any(|(_, bytes)| bytes > 0) {
-        history.record(clock::now(), seen.sizes());
-        timer::sleep(SAMPLE).await;
-        seen = Observation::take(cluster, topics).await?;
-        history.record(clock::now(), seen.sizes());
+    } else if has_choice
+        && seen.disks.values().any(|one| one.sizes.values().any(|bytes| *bytes > 0))
+    {
+        if let Err(why) = seen.read_settings(cluster).await {
+            warn(&format!("the plan knows neither the retention nor min.insync.replicas: {why}"));
+        }
+        seen.record(history, &mut seen.model(|id| seen.default_role(id)));
+        timer::sleep(status::SAMPLE).await;
+        seen = Observation { settings: seen.settings, ..Observation::take(cluster, topics).await? };
     }
     let unknown: Vec<_> = seen.disks.iter().filter(|(_, disks)| disks.space.is_none()).collect();
     if !unknown.is_empty() {
@@ -55,7 +57,7 @@ async fn observe(
              fenced broker; cancel those reassignments to move them"
         ));
     }
-    Ok((seen, history))
+    Ok(seen)
 }
 
 /// Applies `--replication-factor`, and checks that `brokers` are enough for every partition.
@@ -139,7 +141,8 @@ pub(crate) async fn plan_for_brokers(
     topics: &[String],
     mut factor: Factor,
 ) -> Result<Vec<PartitionAssignment>, String> {
-    let (seen, history) = observe(cluster, topics).await?;
+    let mut history = History::default();
+    let seen = observe(cluster, topics, &mut history).await?;
     if let Some(id) = ids.iter().find(|id| !seen.is_unfenced(**id)) {
         return Err(format!("broker {id} does not exist or is fenced"));
     }
@@ -151,26 +154,32 @@ pub(crate) async fn plan_for_brokers(
     if topics.is_empty() {
         check_visible(&Evidence::gather(cluster).await?, |id| !ids.contains(&id))?;
     }
-    let mut model = seen
-        .model(&history, |id| if ids.contains(&id) { Role::Open } else { seen.leaving_role(id) });
+    let mut model =
+        seen.model(|id| if ids.contains(&id) { Role::Open } else { seen.leaving_role(id) });
+    seen.record(&mut history, &mut model);
+    // This plan names no log directories, so it relieves a full one through other brokers.
+    for dir in model.brokers.iter_mut().flat_map(|one| &mut one.directories) {
+        dir.is_cordoned = true;
+    }
     // Naming a topic is asking for it.
     factor.lower_internal |= !topics.is_empty();
     set_factors(&mut model, factor, ids.iter().collect::<BTreeSet<_>>().len())?;
     let plan = balancer::plan(&model, None);
-    let report = Report { cluster: &model, plan: &plan, rate: None };
+    let report = Report { seen: &seen, cluster: &model, plan: &plan, rate: None };
     if let Some(no_room) = plan.shortfalls.iter().find(|one| matches!(one, Shortfall::NoRoom(_))) {
-        return Err(report.describe(no_room));
+        return Err(shortfalls::describe(&model, no_room));
     }
     warn_of_offline(&seen, |id| !ids.contains(&id));
     report.warnings().iter().for_each(|warning| warn(warning));
-    print_note(&report.summary(!seen.disks.is_empty()));
+    print_note(&report.summary());
     Ok(Move::of(&seen, &model, &plan).iter().map(Move::assignment).collect())
 }
 
 fn model_for(
     seen: &Observation,
-    history: &History,
+    history: &mut History,
     args: &Balance,
+    is_first: bool,
 ) -> Result<balancer::Cluster, String> {
     let missing = seen.missing_brokers();
     let is_known =
@@ -185,7 +194,13 @@ fn model_for(
     }
     let role =
         |id| if args.without.contains(&id) { seen.leaving_role(id) } else { seen.default_role(id) };
-    let mut model = seen.model(history, role);
+    let mut model = seen.model(role);
+    seen.record(history, &mut model);
+    // A mistyped name would let the topic move. Later on, the topic may have been deleted.
+    let unmatched = args.exclusions.apply(&mut model);
+    if is_first {
+        unchanged_if_any(unmatched)?;
+    }
     // A cordoned broker that cannot be drained keeps its replicas, and the plan says so.
     let staying = model
         .brokers
@@ -201,13 +216,76 @@ fn say(format: Format, line: &str) {
     if format == Format::Json { print_note(line) } else { print_line(line) }
 }
 
-fn show(report: &Report<'_>, seen: &Observation, format: Format) {
+fn show(report: &Report<'_>, format: Format) {
     match format {
         Format::Table => report.tables().lines().for_each(print_line),
         Format::Json => print_json(&report.json()),
     }
     report.warnings().iter().for_each(|warning| warn(warning));
-    print_note(&report.summary(!seen.disks.is_empty()));
+    print_note(&report.summary());
+}
+
+/// Plans only the moves that can catch up under the throttles.
+async fn plan_within_limits(
+    cluster: &mut Cluster,
+    seen: &Observation,
+    model: &mut balancer::Cluster,
+    args: &Balance,
+) -> Result<Plan, String> {
+    let plan = balancer::plan(model, None);
+    if !limits::can_stall(model, &plan) {
+        return Ok(plan);
+    }
+    match limits::apply(cluster, seen, model, args.throttle).await {
+        Ok(()) => Ok(balancer::plan(model, None)),
+        Err(why) if args.execute && args.throttle.is_some() => Err(why),
+        Err(why) => {
+            warn(&format!("the plan is not checked against the throttles: {why}"));
+            Ok(plan)
+        }
+    }
+}
+
+async fn end_dry_run(
+    cluster: &mut Cluster,
+    args: &Balance,
+    report: &Report<'_>,
+    format: Format,
+) -> Result<(), String> {
+    let Report { seen, plan, .. } = report;
+    let (evidence, in_progress) = (Evidence::gather(cluster).await?, seen.active_moves().count());
+    check_visible(&evidence, |id| args.without.contains(&id) || seen.is_cordoned(id))?;
+    let is_stuck = warn_of_offline(seen, |id| args.without.contains(&id))
+        || plan.shortfalls.iter().any(|one| matches!(one, Shortfall::Blocked(..)));
+    if !args.without.is_empty() && (is_stuck || plan.changes.is_empty() && in_progress == 0) {
+        evidence.check_drained(&args.without)?;
+    }
+    let advice = match (in_progress + seen.future_replicas().count(), report.leader_changes()) {
+        _ if !plan.is_empty() => "add --execute to start the reassignment".to_owned(),
+        (0, 0) => "no partition needs to move".to_owned(),
+        (0, count) => {
+            format!("no partition needs to move; add --execute to elect {count} preferred leaders")
+        }
+        (moving, _) => {
+            format!("{moving} partitions are being reassigned; --execute waits for them")
+        }
+    };
+    say(format, &advice);
+    Ok(())
+}
+
+/// The scope of a further plan, if this one cannot have finished the work on the log directories.
+fn follow_up(seen: &Observation, plan: &Plan) -> Option<Scope> {
+    let mut reasons = plan
+        .changes
+        .iter()
+        .map(|one| one.reason)
+        .chain(plan.directory_moves.iter().map(|one| one.reason));
+    if reasons.any(|reason| reason == Goal::FreeSpace) {
+        return Some(Scope::All);
+    }
+    let has_moved = !plan.changes.is_empty() || seen.future_replicas().next().is_some();
+    (has_moved && seen.disks.values().any(|one| one.dirs.len() > 1)).then_some(Scope::Directories)
 }
 
 pub(crate) async fn run(
@@ -215,46 +293,33 @@ pub(crate) async fn run(
     args: Balance,
     format: Format,
 ) -> Result<(), String> {
-    let (mut outdated, mut has_moved) = (0, false);
+    if args.status {
+        return status::show(cluster, format).await;
+    }
+    let (mut history, mut scope) = (History::default(), Scope::All);
+    let (mut outdated, mut follow_ups, mut has_moved) = (0, 0, false);
     loop {
-        let (seen, history) = observe(cluster, &[]).await?;
-        let model = model_for(&seen, &history, &args)?;
-        let plan = balancer::plan(&model, None);
-        let report = Report { cluster: &model, plan: &plan, rate: args.throttle };
-        if !(has_moved && plan.changes.is_empty()) {
-            show(&report, &seen, format);
+        let seen = observe(cluster, &[], &mut history).await?;
+        let is_first = !has_moved && outdated == 0;
+        let mut model =
+            balancer::Cluster { scope, ..model_for(&seen, &mut history, &args, is_first)? };
+        let plan = plan_within_limits(cluster, &seen, &mut model, &args).await?;
+        let report = Report { seen: &seen, cluster: &model, plan: &plan, rate: args.throttle };
+        if follow_ups > 0 {
+            report.change_lines().iter().for_each(|line| say(format, line));
+            report.warnings().iter().filter(|_| scope == Scope::All).for_each(|one| warn(one));
+        } else if !(has_moved && plan.is_empty()) {
+            show(&report, format);
         }
-        let in_progress = seen.active_moves().count();
         if !args.execute {
-            let evidence = Evidence::gather(cluster).await?;
-            check_visible(&evidence, |id| args.without.contains(&id) || seen.is_cordoned(id))?;
-            let is_stuck = warn_of_offline(&seen, |id| args.without.contains(&id));
-            if is_stuck || plan.changes.is_empty() && in_progress == 0 && !args.without.is_empty() {
-                evidence.check_drained(&args.without)?;
-            }
-            say(
-                format,
-                &match in_progress {
-                    _ if !plan.changes.is_empty() => {
-                        "add --execute to start the reassignment".to_owned()
-                    }
-                    0 => "no partition needs to move".to_owned(),
-                    moving => format!(
-                        "{moving} partitions are being reassigned; --execute waits for them"
-                    ),
-                },
-            );
-            return Ok(());
+            return end_dry_run(cluster, &args, &report, format).await;
         }
-
-        if !has_moved && outdated == 0 && seen.has_groups() && lease::is_watched(cluster).await {
+        if is_first && seen.has_groups() && lease::is_watched(cluster).await {
             warn(
                 "a watcher balances this cluster, and fills a drained broker again unless it is cordoned",
             );
         }
-        let moves = Move::of(&seen, &model, &plan);
-        let is_idle = moves.is_empty() && in_progress == 0;
-        if !execute(cluster, &seen, moves, args.throttle).await? {
+        if !execution::execute(cluster, &seen, &model, &plan, args.throttle).await? {
             outdated += 1;
             if outdated == OUTDATED_MAX {
                 return Err(
@@ -265,61 +330,23 @@ pub(crate) async fn run(
             print_note("the assignments have changed meanwhile, so a new plan follows");
             continue;
         }
-        has_moved |= !is_idle;
+        history.record_started(&model, &plan);
+        let has_waited = seen.active_moves().next().is_some();
+        has_moved |= has_waited || !plan.is_empty();
         // Completed moves free space, and make their partitions movable again.
         let lacks_room = plan.shortfalls.iter().any(|one| matches!(one, Shortfall::NoRoom(_)));
-        if is_idle || !(lacks_room || in_progress > 0) {
-            let unmet = plan.shortfalls.iter().find(|one| matches!(one, Shortfall::NoRoom(_)));
-            return conclude(cluster, &args, &seen, has_moved, format)
-                .await
-                .and_then(|()| unmet.map_or(Ok(()), |no_room| Err(report.describe(no_room))));
+        if has_waited || lacks_room && !plan.is_empty() {
+            continue;
         }
-    }
-}
-
-/// Runs the moves, and waits for them and for those in progress. Returns false if they are outdated.
-async fn execute(
-    cluster: &mut Cluster,
-    seen: &Observation,
-    moves: Vec<Move>,
-    rate: Option<u64>,
-) -> Result<bool, String> {
-    let planned: BTreeSet<_> = moves.iter().map(|one| &one.id).collect();
-    let in_progress = seen.active_moves().filter(|(id, _)| !planned.contains(id));
-    let in_progress: Vec<Move> = in_progress
-        .map(|(id, [replicas, _, removing])| {
-            Move::new(seen, id.clone(), without(replicas, removing))
-        })
-        .collect();
-    if let Some(rate) = rate.filter(|_| !in_progress.is_empty()) {
-        // The moves of an interrupted run get the new rate.
-        let throttles = Throttles::read(cluster).await?;
-        let own = in_progress.iter().filter(|one| throttles.is_own(&one.id, &one.added()));
-        throttles::begin(cluster, &own.cloned().collect::<Vec<_>>(), rate).await?;
-    }
-    let mut waves: BTreeMap<usize, Vec<Move>> = BTreeMap::new();
-    for topic in moves.chunk_by(|a, b| a.id.0 == b.id.0) {
-        let size = if rate.is_some() { THROTTLED_PER_TOPIC } else { topic.len() };
-        for (wave, some) in topic.chunks(size).enumerate() {
-            waves.entry(wave).or_default().extend_from_slice(some);
+        if let Some(next) = follow_up(&seen, &plan).filter(|_| follow_ups < FOLLOW_UPS_MAX) {
+            (scope, follow_ups) = (next, follow_ups + 1);
+            continue;
         }
+        let unmet = plan.shortfalls.iter().filter(|one| shortfalls::is_fatal(one));
+        let unmet = unmet.map(|one| shortfalls::describe(&model, one));
+        let concluded = conclude(cluster, &args, &seen, has_moved, format).await;
+        return join_failures(unmet.chain(concluded.err()).collect());
     }
-    let assignments = |moves: &[Move]| moves.iter().map(Move::assignment).collect::<Vec<_>>();
-    for wave in waves.values() {
-        if !moves::start(cluster, seen, wave, rate, || true).await? {
-            return Ok(false);
-        }
-        let finished = finish_plan(cluster, &assignments(wave)).await;
-        finished.and(moves::release_throttles(cluster, seen).await)?;
-    }
-    if !in_progress.is_empty() {
-        finish_plan(cluster, &assignments(&in_progress)).await?;
-    }
-    // An interrupted run may have left throttles, also of moves that have completed since.
-    if waves.is_empty() && !seen.disks.is_empty() || !in_progress.is_empty() {
-        moves::release_throttles(cluster, seen).await?;
-    }
-    Ok(true)
 }
 
 /// Elects the preferred leaders, and checks that the drained brokers are empty.
@@ -330,10 +357,13 @@ async fn conclude(
     has_moved: bool,
     format: Format,
 ) -> Result<(), String> {
-    let (evidence, mut elected) = (Evidence::gather(cluster).await?, Ok(()));
-    if has_moved {
-        let count = elections::elect_preferred(cluster, &evidence.partitions, |_| true).await;
-        elected = count.map(|count| say(format, &format!("{count} partitions have a new leader")));
+    let evidence = Evidence::gather(cluster).await?;
+    let may_lead = |id: &Partition, broker| {
+        !args.exclusions.contains(&id.0) && !seen.is_on_full_disk(broker, id)
+    };
+    let elected = elections::elect_preferred(cluster, &evidence.partitions, may_lead).await;
+    if let Some(count) = elected.as_ref().ok().filter(|count| has_moved || **count > 0) {
+        say(format, &format!("{count} partitions have a new leader"));
     }
     check_visible(&evidence, |id| args.without.contains(&id) || seen.is_cordoned(id))?;
     for broker in seen.brokers.iter().map(|one| one.broker_id) {
@@ -349,7 +379,7 @@ async fn conclude(
              you decommission it"
         ));
     }
-    elected.map_err(|why| {
-        format!("the replicas have moved, but run `weir cluster elect-leaders` again: {why}")
+    elected.map(drop).map_err(|why| {
+        format!("the replicas are in place, but run `weir cluster elect-leaders` again: {why}")
     })
 }

@@ -1,17 +1,20 @@
 //! Describes a plan: the brokers before and after, each change, its cost, and what stays wrong.
 
+use super::limits::DIRECTORY_RATE;
+use super::observation::Observation;
+use super::shortfalls;
 use crate::cluster::reassignments::without;
 use crate::units::{display_bytes, display_seconds};
 use crate::view::View;
-use balancer::{Cluster, FULL_PERCENT, Goal, Plan, Role, Shortfall, TOLERANCE_PERCENT, Usage};
+use balancer::{Cluster, Goal, Obstacle, Plan, Role, Usage};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The bytes per second that the estimate presumes for a broker without a throttle.
 const UNTHROTTLED_RATE: u64 = 100_000_000;
-const NAMES_SHOWN_MAX: usize = 5;
 
 pub(super) struct Report<'p> {
+    pub(super) seen: &'p Observation,
     pub(super) cluster: &'p Cluster,
     pub(super) plan: &'p Plan,
     pub(super) rate: Option<u64>,
@@ -39,13 +42,6 @@ fn state(role: Role) -> &'static str {
     }
 }
 
-/// The first few names, and the number of the others.
-pub(super) fn some_of(names: impl ExactSizeIterator<Item = impl ToString>) -> String {
-    let more = names.len().saturating_sub(NAMES_SHOWN_MAX);
-    let shown: Vec<String> = names.take(NAMES_SHOWN_MAX).map(|name| name.to_string()).collect();
-    if more == 0 { shown.join(", ") } else { format!("{} and {more} more", shown.join(", ")) }
-}
-
 /// What one broker copies: bytes received, bytes sent, and the new writes of what it receives.
 #[derive(Clone, Copy, Default)]
 struct Copying {
@@ -68,11 +64,13 @@ impl Report<'_> {
     fn copying(&self) -> BTreeMap<i32, Copying> {
         let mut all: BTreeMap<i32, Copying> = BTreeMap::new();
         for (_, one, [added, _]) in self.changes() {
-            let leader = one.replicas.iter().find(|id| !one.out_of_sync.contains(id));
+            let leader = one.leader.as_ref();
             for id in added {
-                all.entry(id).or_default().received += one.bytes;
-                all.entry(id).or_default().writes += one.rate;
-                leader.into_iter().for_each(|id| all.entry(*id).or_default().sent += one.bytes);
+                all.entry(id).or_default().received += one.copy_bytes();
+                all.entry(id).or_default().writes += one.recent_rate;
+                leader
+                    .into_iter()
+                    .for_each(|id| all.entry(*id).or_default().sent += one.copy_bytes());
             }
         }
         all
@@ -94,7 +92,19 @@ impl Report<'_> {
     }
 
     /// One line with the size and the duration of the plan.
-    pub(super) fn summary(&self, knows_sizes: bool) -> String {
+    pub(super) fn summary(&self) -> String {
+        let (between, within) = (self.summary_of_changes(), &self.plan.directory_moves);
+        if within.is_empty() {
+            return between;
+        }
+        let bytes = display_bytes(within.iter().map(|one| one.bytes).sum());
+        format!(
+            "{between}; {} replicas with {bytes} move between log directories, limited only by {DIRECTORY_RATE}",
+            within.len()
+        )
+    }
+
+    fn summary_of_changes(&self) -> String {
         let [added, removed] =
             [0, 1].map(|which| self.changes().map(|(.., ids)| ids[which].len()).sum::<usize>());
         let (changed, all) = (self.plan.changes.len(), self.cluster.partitions.len());
@@ -104,13 +114,13 @@ impl Report<'_> {
         let rate = display_bytes(self.rate.unwrap_or(UNTHROTTLED_RATE) as i64);
         let time = match (self.seconds(), self.rate) {
             _ if added == 0 => return counts,
-            _ if !knows_sizes => return format!("{counts}, of unknown size"),
+            _ if self.seen.disks.is_empty() => return format!("{counts}, of unknown size"),
             (Some(seconds), Some(_)) => format!("about {} at {rate}/s", display_seconds(seconds)),
             (Some(seconds), None) => {
                 format!("about {} if each broker copies {rate}/s", display_seconds(seconds))
             }
             (None, _) => {
-                format!("but producers write more than {rate}/s to them; raise --throttle")
+                format!("in several steps, because producers write more than {rate}/s to them")
             }
         };
         format!("{counts}; {} to copy, {time}", display_bytes(self.bytes()))
@@ -122,7 +132,74 @@ impl Report<'_> {
             let (from, to, reason) = (&one.replicas, &change.replicas, reason(change.reason));
             format!("{}-{} moves from {from:?} to {to:?} ({reason})", one.topic, one.index)
         };
-        self.changes().map(line).collect()
+        let within = self.plan.directory_moves.iter().map(|one| {
+            let balancer::DirectoryMove { broker, from, to, .. } = one;
+            let balancer::Partition { topic, index, .. } = &self.cluster.partitions[one.partition];
+            format!(
+                "{topic}-{index} moves from {from} to {to} on broker {broker} ({})",
+                reason(one.reason)
+            )
+        });
+        self.changes().map(line).chain(within).collect()
+    }
+
+    fn directory_view(&self, bytes: fn(i64) -> Value) -> View {
+        let mut view = View::new(&[
+            "TOPIC",
+            "PARTITION",
+            "BROKER",
+            "FROM-DIRECTORY",
+            "TO-DIRECTORY",
+            "BYTES",
+            "REASON",
+        ]);
+        for one in &self.plan.directory_moves {
+            let partition = &self.cluster.partitions[one.partition];
+            view.row(vec![
+                json!(partition.topic),
+                json!(partition.index),
+                json!(one.broker),
+                json!(one.from),
+                json!(one.to),
+                bytes(one.bytes),
+                json!(reason(one.reason)),
+            ]);
+        }
+        view
+    }
+
+    /// Each partition's replicas and leader after the plan and its elections.
+    fn outcomes(&self) -> impl Iterator<Item = (&Vec<i32>, Option<i32>)> {
+        let mut changes = self.plan.changes.iter().peekable();
+        let all = self.seen.partitions.keys().zip(&self.cluster.partitions).enumerate();
+        all.map(move |(at, (id, one))| {
+            let replicas = changes
+                .next_if(|change| change.partition == at)
+                .map_or(&one.replicas, |change| &change.replicas);
+            let is_in_sync = |broker: &i32| {
+                self.seen.is_unfenced(*broker)
+                    && (one.is_moving || !one.out_of_sync.contains(broker))
+            };
+            let is_electable = |broker: &i32| {
+                is_in_sync(broker)
+                    && one.obstacle != Some(Obstacle::Excluded)
+                    && !self.seen.is_on_full_disk(*broker, id)
+            };
+            let preferred = replicas.first().copied().filter(is_electable);
+            let current = one.leader.filter(|leader| replicas.contains(leader));
+            (
+                replicas,
+                one.leader.and(preferred.or(current).or(replicas.iter().copied().find(is_in_sync))),
+            )
+        })
+    }
+
+    /// The number of partitions that get another leader.
+    pub(super) fn leader_changes(&self) -> usize {
+        self.outcomes()
+            .zip(&self.cluster.partitions)
+            .filter(|((_, leader), one)| *leader != one.leader)
+            .count()
     }
 
     fn change_view(&self, bytes: fn(i64) -> Value) -> View {
@@ -145,7 +222,7 @@ impl Report<'_> {
                 json!(change.replicas),
                 json!(added),
                 json!(removed),
-                bytes(one.bytes * added.len() as i64),
+                bytes(one.copy_bytes() * added.len() as i64),
                 json!(reason(change.reason)),
             ]);
         }
@@ -154,16 +231,34 @@ impl Report<'_> {
 
     /// Each broker, with its load and free space before and after the plan.
     fn brokers(&self) -> Vec<(&balancer::Broker, [(Usage, Option<i64>); 2])> {
-        let after = self.plan.applied_to(self.cluster);
-        let both = [self.cluster, &after].map(|cluster| (cluster, balancer::usage(cluster)));
-        let row = |at: usize| {
-            let of = |(cluster, usage): &(&Cluster, BTreeMap<i32, Usage>)| {
-                let broker = &cluster.brokers[at];
-                (usage[&broker.id], broker.space.map(|space| space.free))
-            };
-            (&self.cluster.brokers[at], both.each_ref().map(of))
+        let mut loads: BTreeMap<i32, [Usage; 2]> = BTreeMap::new();
+        let all = self.seen.partitions.keys().zip(&self.cluster.partitions);
+        for ((id, one), after) in all.zip(self.outcomes()) {
+            for (when, (replicas, leader)) in
+                [(&one.replicas, one.leader), after].into_iter().enumerate()
+            {
+                for &broker in replicas {
+                    let (usage, is_leader) =
+                        (&mut loads.entry(broker).or_default()[when], leader == Some(broker));
+                    usage.bytes += self.seen.size_on(broker, id).unwrap_or(one.copy_bytes());
+                    usage.traffic += one.traffic(is_leader);
+                    usage.replicas += 1;
+                }
+                leader
+                    .into_iter()
+                    .for_each(|broker| loads.entry(broker).or_default()[when].leaders += 1);
+            }
+        }
+        let row = |id: i32| {
+            let [before, after] = loads.get(&id).copied().unwrap_or_default();
+            let free =
+                self.seen.disks.get(&id).and_then(|disks| disks.space).map(|space| space.free);
+            [
+                (before, free),
+                (after, free.map(|free| free.saturating_add(before.bytes - after.bytes))),
+            ]
         };
-        (0..self.cluster.brokers.len()).map(row).collect()
+        self.cluster.brokers.iter().map(|broker| (broker, row(broker.id))).collect()
     }
 
     pub(super) fn tables(&self) -> String {
@@ -186,12 +281,9 @@ impl Report<'_> {
                 cell(|usage, _| usage.replicas.to_string()),
             ]);
         }
-        let changes = self.change_view(|bytes| json!(display_bytes(bytes)));
-        if changes.is_empty() {
-            view.table()
-        } else {
-            format!("{}\n{}", view.table(), changes.table())
-        }
+        let bytes = |bytes| json!(display_bytes(bytes));
+        let views = [view, self.change_view(bytes), self.directory_view(bytes)];
+        Vec::from_iter(views.iter().filter(|view| !view.is_empty()).map(View::table)).join("\n")
     }
 
     pub(super) fn json(&self) -> Value {
@@ -203,6 +295,8 @@ impl Report<'_> {
         json!({
             "brokers": self.brokers().into_iter().map(broker).collect::<Vec<_>>(),
             "changes": self.change_view(|bytes| json!(bytes)).json(),
+            "directory_moves": self.directory_view(|bytes| json!(bytes)).json(),
+            "leader_changes": self.leader_changes(),
             "bytes_to_copy": self.bytes(),
             "expected_seconds": self.seconds(),
             "warnings": self.warnings(),
@@ -210,42 +304,6 @@ impl Report<'_> {
     }
 
     pub(super) fn warnings(&self) -> Vec<String> {
-        self.plan.shortfalls.iter().map(|one| self.describe(one)).collect()
-    }
-
-    pub(super) fn describe(&self, shortfall: &Shortfall) -> String {
-        let names = |all: &[usize]| {
-            let partitions = all.iter().map(|at| &self.cluster.partitions[*at]);
-            some_of(partitions.map(|one| format!("{}-{}", one.topic, one.index)))
-        };
-        let room = "add brokers or disk space, or lower the retention";
-        match shortfall {
-            Shortfall::TooFewBrokers(all) => format!(
-                "too few brokers can take the replicas of {}, which stay where they are; add a broker",
-                names(all)
-            ),
-            Shortfall::NoRoom(all) => format!(
-                "the cluster is too full: no suitable broker can take a replica of {} and stay below {FULL_PERCENT}% of its space; {room}",
-                names(all)
-            ),
-            Shortfall::MissingRacks(ids) => format!(
-                "replicas are not spread over racks, because only some brokers have one; set broker.rack on broker {}",
-                some_of(ids.iter())
-            ),
-            Shortfall::TooFewRacks { racks, replication_factor } => format!(
-                "too few racks: {racks} for replication factor {replication_factor}, so the loss of one rack takes several replicas of a partition; add brokers in another rack"
-            ),
-            Shortfall::RackViolations(all) => {
-                format!("the cluster is too full to spread {} over the racks; {room}", names(all))
-            }
-            Shortfall::Overfull(ids) => format!(
-                "the cluster is too full to balance: broker {} stays above {FULL_PERCENT}% of its space; cancel any reassignment to it, {room}",
-                some_of(ids.iter())
-            ),
-            Shortfall::Imbalanced(ids) => format!(
-                "the bytes of broker {} stay more than {TOLERANCE_PERCENT}% from the mean, because of the racks, the free space, or partitions that are too large or cannot move now",
-                some_of(ids.iter())
-            ),
-        }
+        self.plan.shortfalls.iter().map(|one| shortfalls::describe(self.cluster, one)).collect()
     }
 }

@@ -6,7 +6,7 @@
 //! so brokers ignore the marks. A mark is written before its rate, and removed after it.
 
 use super::partition_move::Move;
-use crate::cluster::throttle::{OWN_ENTRY, OWN_RATE, RATES, REPLICAS, throttled_replicas};
+use crate::cluster::throttle::{OWN_ENTRY, OWN_RATE, RATES, REPLICAS};
 use crate::config::{self, Kind};
 use crate::offsets::Partition;
 use crate::view::warn;
@@ -23,6 +23,11 @@ const FOLLOWER: usize = 1;
 
 /// A partition number and a broker id.
 type Entry = (i64, i32);
+
+/// The marks of the leader and follower rates that this process has set. They outlive the deletion
+/// of every topic that holds them.
+#[derive(Default)]
+pub(super) struct RateMarks([BTreeSet<Entry>; 2]);
 
 fn rate_mark(rate: u64, broker: i32) -> Entry {
     (OWN_RATE + (rate % RATE_MODULUS) as i64, broker)
@@ -88,14 +93,22 @@ impl Throttles {
     pub(super) async fn read(cluster: &mut Cluster) -> Result<Self, String> {
         let topics = cluster.metadata(None).await?.topics.into_iter();
         let topics: BTreeSet<String> = topics.filter_map(|topic| topic.name).collect();
-        let held = throttled_replicas(cluster, topics.clone()).await?;
-        let lists = |topic: String| {
-            let lists = held
-                .each_ref()
-                .map(|side| List::parse(side.get(&topic).map_or("", String::as_str)));
-            (topic, lists)
+        let held = config::of_existing_topics(cluster, topics, &REPLICAS).await?;
+        let lists = |(topic, values): (String, config::Values)| {
+            (topic, REPLICAS.map(|name| List::parse(values.get(name).map_or("", String::as_str))))
         };
-        Ok(Self(topics.into_iter().map(lists).collect()))
+        Ok(Self(held.into_iter().map(lists).collect()))
+    }
+
+    /// Whether the throttle rates apply to a partition's replica on this broker as a follower.
+    pub(super) fn is_throttled(&self, (topic, index): &Partition, broker: i32) -> bool {
+        let has = |all: &Vec<Entry>| all.contains(&(i64::from(*index), broker));
+        self.0.get(topic).is_some_and(|lists| lists[FOLLOWER].0.as_ref().is_none_or(has))
+    }
+
+    /// Whether the balancer has set this leader or follower rate.
+    pub(super) fn is_own_rate(&self, side: usize, rate: u64, broker: i32) -> bool {
+        self.rate_marks(side).contains(&rate_mark(rate, broker))
     }
 
     /// Whether the balancer started the reassignment that adds these replicas.
@@ -151,7 +164,12 @@ async fn owners(
 }
 
 /// Throttles these moves. A broker that has an operator's rate keeps it.
-pub(super) async fn begin(cluster: &mut Cluster, moves: &[Move], rate: u64) -> Result<(), String> {
+pub(super) async fn begin(
+    cluster: &mut Cluster,
+    moves: &[Move],
+    rate: u64,
+    set: &mut RateMarks,
+) -> Result<(), String> {
     let before = Throttles::read(cluster).await?;
     let (mut after, mut brokers) = (before.clone(), BTreeSet::new());
     for one in moves.iter().filter(|one| !one.added().is_empty()) {
@@ -163,7 +181,8 @@ pub(super) async fn begin(cluster: &mut Cluster, moves: &[Move], rate: u64) -> R
     }
     // A fenced broker does not replicate, and cannot be configured.
     brokers.retain(|id| cluster.address_of(*id).is_some());
-    let (marks, mut rates) = ([LEADER, FOLLOWER].map(|side| before.rate_marks(side)), Vec::new());
+    let (marks, mut rates) =
+        ([LEADER, FOLLOWER].map(|side| &before.rate_marks(side) | &set.0[side]), Vec::new());
     for broker in brokers {
         let mut configs = Vec::new();
         for (side, owner) in owners(cluster, broker, &marks).await?.into_iter().enumerate() {
@@ -190,6 +209,7 @@ pub(super) async fn begin(cluster: &mut Cluster, moves: &[Move], rate: u64) -> R
             for (_, lists) in homes.into_iter().take(RATE_MARK_COPIES) {
                 lists[side].insert(rate_mark(rate, broker));
             }
+            set.0[side].insert(rate_mark(rate, broker));
             configs.push(config::set(RATES[side], &rate.to_string()));
         }
         rates.extend((!configs.is_empty()).then_some((broker, configs)));
@@ -208,6 +228,7 @@ pub(super) async fn end(
     cluster: &mut Cluster,
     moving: &BTreeSet<Partition>,
     is_any_active: bool,
+    set: &mut RateMarks,
 ) -> Result<(), String> {
     let before = Throttles::read(cluster).await?;
     let is_throttled = |(topic, index): &Partition| {
@@ -216,7 +237,7 @@ pub(super) async fn end(
         })
     };
     let keeps_rates = is_any_active || moving.iter().any(is_throttled);
-    let marks = [LEADER, FOLLOWER].map(|side| before.rate_marks(side));
+    let marks = [LEADER, FOLLOWER].map(|side| &before.rate_marks(side) | &set.0[side]);
     let mut brokers: BTreeSet<i32> = marks.iter().flatten().map(|(_, broker)| *broker).collect();
     brokers.retain(|id| !keeps_rates && cluster.address_of(*id).is_some());
     for &broker in &brokers {
@@ -229,6 +250,7 @@ pub(super) async fn end(
             config::alter(cluster, Kind::Broker, &broker.to_string(), configs, false).await?;
         }
     }
+    set.0.iter_mut().for_each(|marks| marks.retain(|(_, id)| !brokers.contains(id)));
     let mut after = before.clone();
     for (topic, lists) in &mut after.0 {
         for list in lists {

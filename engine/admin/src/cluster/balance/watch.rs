@@ -4,20 +4,21 @@
 use super::absences::Absences;
 use super::flags::Balance;
 use super::heartbeat::{self, Heartbeat};
-use super::history::History;
 use super::lease::Lease;
-use super::moves;
 use super::observation::Observation;
 use super::partition_move::Move;
-use super::report::{Report, some_of};
-use super::throttles::Throttles;
+use super::report::Report;
+use super::shortfalls::{self, some_of};
+use super::status::{self, Problem};
+use super::throttles::{RateMarks, Throttles};
+use super::{directory_moves, limits, moves};
 use crate::cluster::evidence::{Evidence, sentences};
 use crate::cluster::known::{out_of_sync_replicas, under_min_isr};
 use crate::cluster::{elections, reassignments};
 use crate::failures;
 use crate::offsets::Partition;
 use crate::view::{Format, print_json_text, print_line};
-use balancer::{Batch, Mobility, Role, Shortfall};
+use balancer::{Directory, History, Role, Scope};
 use client::{Cluster, Settings};
 use model::ErrorCode;
 use model::calendar::format_rfc3339;
@@ -35,9 +36,6 @@ const REPLACE_AFTER: Duration = Duration::from_secs(30 * 60);
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 /// Without `--throttle`, a broker copies this number of bytes per second beyond the new writes.
 const DEFAULT_RATE: u64 = 50_000_000;
-/// A batch ends at this number of moves, or once it keeps one broker busy for this time.
-const BATCH_MOVES: usize = 100;
-const BATCH_SECONDS: u64 = 60;
 
 /// The watcher's output. A condition is printed when it starts, not in each round.
 struct Log {
@@ -90,6 +88,7 @@ struct Watcher<'w> {
     heartbeat: &'w Heartbeat,
     log: Log,
     history: History,
+    marks: RateMarks,
     absences: Absences,
     /// Whether a batch, perhaps of an earlier watcher, may have left throttles or elections to do.
     has_loose_ends: bool,
@@ -117,6 +116,7 @@ pub(crate) async fn run(
         heartbeat: &heartbeat,
         log: Log { format, previous: BTreeSet::new(), current: BTreeSet::new() },
         history: History::default(),
+        marks: RateMarks::default(),
         absences: Absences::new(interval, args.replace_after.unwrap_or(REPLACE_AFTER)),
         has_loose_ends: true,
     };
@@ -174,7 +174,7 @@ impl Watcher<'_> {
     }
 
     async fn round(&mut self, cluster: &mut Cluster) -> Result<Pace, String> {
-        let seen = Observation::take(cluster, &[]).await?;
+        let mut seen = Observation::take(cluster, &[]).await?;
         if seen.disks.is_empty() {
             return Err(failures::format_error(
                 "the brokers do not report their log directories",
@@ -182,19 +182,22 @@ impl Watcher<'_> {
                 Some("the watcher needs the Describe permission on the cluster"),
             ));
         }
-        self.history.record(clock::now(), seen.sizes());
+        seen.read_settings(cluster).await?;
         self.absences.record(clock::now(), &seen.missing_brokers());
-        if let Some(offline) =
-            names(seen.partitions.iter().filter(|(_, one)| one.leader_id < 0).map(|(id, _)| id))
-        {
-            let mut causes = vec![format!("these partitions are offline: {offline}")];
-            causes.extend(sentences(Evidence::gather(cluster).await?.faults(None)));
-            return Err(causes.join("; "));
-        }
-        if let Some(few) = names(under_min_isr(cluster, &settled(&seen)).await?.iter()) {
-            return Err(format!(
-                "these partitions are below min.insync.replicas: {few}; if a broker is lost, run `weir cluster balance --without ID --execute`"
-            ));
+        let (gone, mut notes) = self.absences.judge(&seen.brokers);
+        let mut model = seen.model(|id| {
+            let leaves = gone.contains(&id) || self.args.without.contains(&id);
+            if leaves { seen.leaving_role(id) } else { seen.default_role(id) }
+        });
+        seen.record(&mut self.history, &mut model);
+        notes.extend(self.args.exclusions.apply(&mut model));
+        // A full disk may be the cause, so the pause must not keep the watcher from relieving it.
+        if let Some(why) = reason_to_pause(cluster, &seen).await? {
+            self.log.failure(&why);
+            model.scope = Scope::FreeSpace;
+            if overfull_brokers(&model).next().is_none() {
+                return Ok(Pace::Idle);
+            }
         }
         if let Err(why) = self.lease.check() {
             let is_unborn = self.lease.is_failing() && !seen.has_groups();
@@ -212,133 +215,191 @@ impl Watcher<'_> {
         {
             self.log.condition(format!("--without names broker {id}, which is not registered"));
         }
-        let (gone, notes) = self.absences.judge(&seen.brokers);
         notes.into_iter().for_each(|note| self.log.condition(note));
-        if !self.history.has_rates() || self.follow_own_moves(cluster, &seen, &gone).await? {
-            return Ok(Pace::Busy);
+        if self.history.has_rates() {
+            self.act(cluster, &seen, model).await
+        } else {
+            Ok(Pace::Busy)
         }
-        if self.has_loose_ends {
-            moves::release_throttles(cluster, &seen).await?;
-            elections::elect_preferred(cluster, &seen.partitions, |id| {
-                seen.disks
-                    .get(&id)
-                    .is_some_and(|disks| disks.space.is_none_or(|space| space.free > 0))
-            })
-            .await?;
-        }
-        let pace = self.start_batch(cluster, &seen, &gone).await?;
-        self.has_loose_ends =
-            pace == Pace::Busy || self.has_loose_ends && seen.active_moves().next().is_some();
-        Ok(pace)
     }
 
-    /// Returns whether the watcher must wait for its own moves. It cancels those whose target has
-    /// become unsuitable, so that the next round finds another.
+    async fn act(
+        &mut self,
+        cluster: &mut Cluster,
+        seen: &Observation,
+        mut model: balancer::Cluster,
+    ) -> Result<Pace, String> {
+        let Some(scope) = self.follow_own_moves(cluster, seen, &model).await? else {
+            return Ok(Pace::Busy);
+        };
+        let waiting = reason_to_wait(seen);
+        model.scope =
+            model.scope.min(scope).min(if waiting.is_some() { Scope::Repairs } else { Scope::All });
+        if self.has_loose_ends {
+            moves::release_throttles(cluster, seen, &mut self.marks).await?;
+            let may_lead = |id: &Partition, broker| {
+                !self.args.exclusions.contains(&id.0) && !seen.is_on_full_disk(broker, id)
+            };
+            elections::elect_preferred(cluster, &seen.partitions, may_lead).await?;
+        }
+        let has_started = self.start_batch(cluster, seen, &mut model).await?;
+        if !has_started && model.scope > Scope::FreeSpace {
+            self.report_drained(cluster, &model).await?;
+            self.log.condition(waiting.unwrap_or_else(|| "no partition needs to move".to_owned()));
+        }
+        // A preferred leader that is outside the ISR now needs its election later.
+        let is_lagging =
+            model.partitions.iter().any(|one| !one.is_moving && !one.out_of_sync.is_empty());
+        self.has_loose_ends = has_started
+            || is_lagging
+            || self.has_loose_ends && seen.active_moves().next().is_some();
+        let is_busy = has_started || scope < Scope::All || seen.future_replicas().next().is_some();
+        Ok(if is_busy { Pace::Busy } else { Pace::Idle })
+    }
+
+    /// Returns what may start beside the watcher's own moves. It cancels those that cannot finish
+    /// or whose target has become unsuitable, so that the next round finds another.
     async fn follow_own_moves(
         &mut self,
         cluster: &mut Cluster,
         seen: &Observation,
-        gone: &BTreeSet<i32>,
-    ) -> Result<bool, String> {
-        if seen.moving.is_empty() {
-            return Ok(false);
+        model: &balancer::Cluster,
+    ) -> Result<Option<Scope>, String> {
+        if seen.moving.is_empty() && seen.future_replicas().next().is_none() {
+            return Ok(Some(Scope::All));
         }
-        let (throttles, overbooked) = (Throttles::read(cluster).await?, seen.overbooked_brokers());
-        let own: Vec<_> = seen
-            .moving
-            .iter()
-            .filter(|(id, [_, adding, _])| throttles.is_own(id, adding))
-            .collect();
+        let throttles = Throttles::read(cluster).await?;
+        let mut own = seen.moving.clone();
+        own.retain(|id, [_, adding, _]| throttles.is_own(id, adding));
         self.has_loose_ends |= !own.is_empty();
-        let is_unsuitable = |id: &i32| {
-            gone.contains(id)
-                || overbooked.contains(id)
-                || seen.is_cordoned(*id)
-                || self.args.without.contains(id)
+        let running = status::running(seen, model, &limits::stalled(cluster, seen, model).await?);
+        let awaited = running.iter().filter(|one| seen.shadows(&one.id).is_empty());
+        status::problems(awaited).into_iter().for_each(|problem| self.log.condition(problem));
+        let with_role = |role| {
+            Vec::from_iter(model.brokers.iter().filter(|one| one.role == role).map(|one| one.id))
         };
-        let stuck = own.iter().filter(|(_, [_, adding, _])| adding.iter().any(is_unsuitable));
-        if let Some(names) = names(stuck.clone().map(|(id, _)| *id)) {
+        let (gone, draining) = (with_role(Role::Gone), with_role(Role::Draining));
+        let is_leaving = |id: &i32| gone.contains(id) || draining.contains(id);
+        let hopeless = running
+            .iter()
+            .filter(|one| matches!(one.problem, Some(Problem::Full(_) | Problem::Corrupt)));
+        let hopeless: BTreeSet<_> = hopeless.map(|one| &one.id).collect();
+        let stuck = own
+            .iter()
+            .filter(|(id, [_, adding, _])| hopeless.contains(id) || adding.iter().any(is_leaving));
+        if let Some(names) = names(stuck.clone().map(|(id, _)| id)) {
             self.lease.check()?;
-            reassignments::alter(cluster, stuck.map(|(id, _)| ((*id).clone(), None))).await?;
-            self.log.event(&format!(
-                "cancelled its own moves to a broker that is gone, full or being drained: {names}"
-            ));
-            return Ok(true);
+            reassignments::alter(cluster, stuck.map(|(id, _)| (id.clone(), None))).await?;
+            self.log.event(&format!("cancelled its own moves to a broker that is gone, full or being drained, or from a corrupt replica: {names}"));
+            return Ok(None);
         }
-        if !own.is_empty() {
-            self.log.condition(
-                "waiting for its moves; `weir cluster reassign verify` lists them".to_owned(),
-            );
+        if own.is_empty() {
+            return Ok(Some(Scope::All));
         }
-        // The replacement of a lost broker waits only for earlier replacements.
-        let is_replacing =
-            own.iter().any(|(_, [.., removing])| removing.iter().any(|id| gone.contains(id)));
-        Ok(!own.is_empty() && (gone.is_empty() || is_replacing))
+        self.log.condition(
+            "waiting for its moves; `weir cluster balance --status` lists them".to_owned(),
+        );
+        // A lost or overfull broker waits only for earlier moves of the same kind.
+        let is_unattended = |ids: &[i32]| {
+            !ids.is_empty()
+                && !own.values().any(|[.., removing]| removing.iter().any(|id| ids.contains(id)))
+        };
+        let relief =
+            is_unattended(&Vec::from_iter(overfull_brokers(model))).then_some(Scope::FreeSpace);
+        Ok(is_unattended(&gone).then_some(Scope::Repairs).or(relief))
     }
 
-    /// Why only drains and replacements may run now.
-    fn reason_to_wait(seen: &Observation) -> Option<String> {
-        let theirs = names(seen.active_moves().map(|(id, _)| id));
-        let lacking = settled(seen).values().any(|one| !out_of_sync_replicas(one).is_empty());
-        theirs
-            .map(|names| format!("balancing waits for these reassignments: {names}"))
-            .or(lacking.then(|| "waiting until no partition is under-replicated".to_owned()))
-    }
-
+    /// Returns whether there was anything to move.
     async fn start_batch(
         &mut self,
         cluster: &mut Cluster,
         seen: &Observation,
-        gone: &BTreeSet<i32>,
-    ) -> Result<Pace, String> {
-        let mut model = seen.model(&self.history, |id| {
-            let leaves = gone.contains(&id) || self.args.without.contains(&id);
-            if leaves { seen.leaving_role(id) } else { seen.default_role(id) }
-        });
-        let waiting = Self::reason_to_wait(seen);
-        for (id, one) in seen.partitions.keys().zip(&mut model.partitions) {
-            if seen.moving.contains_key(id) {
-                one.mobility = Mobility::Pinned;
-            } else if waiting.is_some() && one.mobility == Mobility::Free {
-                one.mobility = Mobility::RepairOnly;
-            }
+        model: &mut balancer::Cluster,
+    ) -> Result<bool, String> {
+        let throttle = self.args.throttle;
+        let copy_rate = throttle.unwrap_or(DEFAULT_RATE).try_into().unwrap_or(i64::MAX);
+        let mut plan = self.history.next_batch(model, copy_rate);
+        if limits::can_stall(model, &plan) {
+            // The default rate rises with the writes, so it is no limit.
+            limits::apply(cluster, seen, model, throttle.or(Some(u64::MAX))).await?;
+            plan = self.history.next_batch(model, copy_rate);
         }
-        let bytes = self.args.throttle.unwrap_or(DEFAULT_RATE).saturating_mul(BATCH_SECONDS);
-        let batch =
-            Batch { moves: BATCH_MOVES, bytes_per_broker: bytes.try_into().unwrap_or(i64::MAX) };
-        let plan = balancer::plan(&model, Some(batch));
-        let rate = self.args.throttle.unwrap_or_else(|| DEFAULT_RATE + new_writes(&model, &plan));
-        let report = Report { cluster: &model, plan: &plan, rate: Some(rate) };
-        if plan.changes.is_empty() {
-            let is_shown =
-                |one: &&Shortfall| waiting.is_none() || !matches!(one, Shortfall::Imbalanced(_));
+        let rate = Some(throttle.unwrap_or_else(|| DEFAULT_RATE + new_writes(model, &plan)));
+        if plan.is_empty() {
             plan.shortfalls
                 .iter()
-                .filter(is_shown)
-                .for_each(|one| self.log.condition(report.describe(one)));
-            let used = balancer::usage(&model);
-            for one in model
-                .brokers
-                .iter()
-                .filter(|one| one.role == Role::Draining && used[&one.id].replicas == 0)
-            {
-                let verdict = match Evidence::gather(cluster).await?.check_drained(&[one.id]) {
-                    Ok(()) => "is drained, and may be stopped".to_owned(),
-                    Err(why) => format!("must keep running: {}", on_one_line(&why)),
-                };
-                self.log.condition(format!("broker {} {verdict}", one.id));
-            }
-            self.log.condition(waiting.unwrap_or_else(|| "no partition needs to move".to_owned()));
-            return Ok(Pace::Idle);
+                .for_each(|one| self.log.condition(shortfalls::describe(model, one)));
+            return Ok(false);
         }
-        let (moves, lease) = (Move::of(seen, &model, &plan), self.lease);
+        let (moves, lease) = (Move::of(seen, model, &plan), self.lease);
         self.has_loose_ends = true;
-        if moves::start(cluster, seen, &moves, Some(rate), || lease.check().is_ok()).await? {
-            self.log.event(&report.summary(true));
+        if moves.is_empty()
+            || moves::start(cluster, seen, &moves, rate, &mut self.marks, || lease.check().is_ok())
+                .await?
+        {
+            lease.check()?;
+            self.history.record_started(model, &plan);
+            let report = Report { seen, cluster: model, plan: &plan, rate };
+            self.log.event(&report.summary());
             report.change_lines().iter().for_each(|line| self.log.event(line));
+            directory_moves::start(cluster, &directory_moves::of(model, &plan)).await?;
         }
-        Ok(Pace::Busy)
+        Ok(true)
     }
+
+    async fn report_drained(
+        &mut self,
+        cluster: &mut Cluster,
+        model: &balancer::Cluster,
+    ) -> Result<(), String> {
+        let used = balancer::usage(model);
+        for one in model
+            .brokers
+            .iter()
+            .filter(|one| one.role == Role::Draining && used[&one.id].replicas == 0)
+        {
+            let verdict = match Evidence::gather(cluster).await?.check_drained(&[one.id]) {
+                Ok(()) => "is drained, and may be stopped".to_owned(),
+                Err(why) => format!("must keep running: {}", on_one_line(&why)),
+            };
+            self.log.condition(format!("broker {} {verdict}", one.id));
+        }
+        Ok(())
+    }
+}
+
+fn overfull_brokers(model: &balancer::Cluster) -> impl Iterator<Item = i32> {
+    let all = model.brokers.iter();
+    all.filter(|one| one.directories.iter().any(Directory::is_overfull)).map(|one| one.id)
+}
+
+/// Why only the moves that free space may run now.
+async fn reason_to_pause(
+    cluster: &mut Cluster,
+    seen: &Observation,
+) -> Result<Option<String>, String> {
+    if let Some(offline) =
+        names(seen.partitions.iter().filter(|(_, one)| one.leader_id < 0).map(|(id, _)| id))
+    {
+        let mut causes = vec![format!("these partitions are offline: {offline}")];
+        causes.extend(sentences(Evidence::gather(cluster).await?.faults(None)));
+        return Ok(Some(causes.join("; ")));
+    }
+    let few = names(under_min_isr(cluster, &settled(seen)).await?.iter());
+    Ok(few.map(|few| format!("these partitions are below min.insync.replicas: {few}; if a broker is lost, run `weir cluster balance --without ID --execute`")))
+}
+
+/// Why only drains, replacements and the moves that free space may run now.
+fn reason_to_wait(seen: &Observation) -> Option<String> {
+    let theirs = names(seen.active_moves().map(|(id, _)| id));
+    let lacking = settled(seen).values().any(|one| !out_of_sync_replicas(one).is_empty());
+    theirs
+        .map(|names| format!("balancing waits for these reassignments: {names}"))
+        .or(lacking.then(|| "waiting until no partition is under-replicated".to_owned()))
+        .or(seen
+            .future_replicas()
+            .next()
+            .map(|_| "waiting for moves between log directories".to_owned()))
 }
 
 /// The partitions without the replicas that are still being added, which are not expected in the ISR.
@@ -356,5 +417,7 @@ fn settled(seen: &Observation) -> BTreeMap<Partition, MetadataPartition> {
 /// only complete under a higher one.
 fn new_writes(model: &balancer::Cluster, plan: &balancer::Plan) -> u64 {
     let moving = plan.changes.iter().map(|change| &model.partitions[change.partition]);
-    moving.map(|one| one.rate.unsigned_abs() * one.replication_factor as u64).sum()
+    moving
+        .map(|one| one.rate.max(one.recent_rate).unsigned_abs() * one.replication_factor as u64)
+        .sum()
 }

@@ -15,6 +15,7 @@ fn broker((id, one): (&i32, &Broker)) -> balancer::Broker {
         rack: one.rack.clone().filter(|rack| !rack.is_empty()),
         role: if one.is_fenced || is_cordoned { Role::Closed } else { Role::Open },
         space: dirs.as_deref().map(space_of),
+        ..Default::default()
     }
 }
 
@@ -34,6 +35,7 @@ pub(super) fn imbalances(snapshot: &Snapshot) -> Vec<String> {
     let cluster = Cluster {
         brokers: snapshot.brokers.iter().map(broker).collect(),
         partitions: snapshot.partitions().map(partition).collect(),
+        ..Default::default()
     };
     let (remedy, mut sentences) = ("see `weir cluster balance`", Vec::new());
     let violations = balancer::rack_violations(&cluster);

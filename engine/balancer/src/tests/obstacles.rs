@@ -1,0 +1,50 @@
+//! The planner starts no move that cannot finish, and prices a move by what it copies.
+
+use super::*;
+
+/// Broker 1 is drained of three partitions that each get 1 MB/s.
+fn drain(throttle: Throttle) -> Cluster {
+    let mut all = cluster(&[""; 3], &[(&[1, 2][..], 10); 3]);
+    all.brokers[0].role = Role::Draining;
+    all.brokers.iter_mut().for_each(|one| one.throttle = throttle);
+    all.partitions.iter_mut().for_each(|one| one.recent_rate = MB);
+    all
+}
+
+#[test]
+fn corrupt_partition_stays_and_is_named_while_the_others_move() {
+    let mut before = drain(Throttle::default());
+    before.partitions[1].obstacle = Some(Obstacle::Corrupt);
+    assert_eq!(each(&balanced(&before), |one| one.replicas), [1, 3, 2]);
+    assert!(
+        plan(&before, None).shortfalls.contains(&Shortfall::Blocked(Obstacle::Corrupt, vec![1]))
+    );
+}
+
+#[test]
+fn batch_holds_only_the_moves_that_outrun_their_writes_together() {
+    let batch = |leader: i64, follower: i64| {
+        let mut before = drain(Throttle {
+            leader: Some(leader * MB),
+            follower: Some(follower * MB),
+            directories: None,
+        });
+        before.scope = Scope::Repairs;
+        History::default().next_batch(&mut before, 100 * MB)
+    };
+    // The leader also sends each write to the follower that is in sync.
+    assert_eq!([2, 3, 5, 7].map(|leader| batch(leader, 100).changes.len()), [0, 1, 2, 3]);
+    assert_eq!([1, 2, 3, 4].map(|follower| batch(100, follower).changes.len()), [0, 1, 2, 3]);
+    assert_eq!(batch(1, 1).shortfalls, [Shortfall::Blocked(Obstacle::Throttle, vec![0, 1, 2])]);
+}
+
+#[test]
+fn tiered_replica_needs_room_for_its_local_size_only_if_it_is_written() {
+    let mut before = drain(Throttle::default());
+    with_free(&mut before, &[100, 100, 5]);
+    let tiered = Some(Tiered { remote_bytes: 9 * MB, pending_bytes: MB });
+    before.partitions.iter_mut().for_each(|one| one.tiered = tiered);
+    assert_eq!(each(&balanced(&before), |one| one.replicas), [3, 3, 0]);
+    before.partitions.iter_mut().for_each(|one| one.recent_rate = 0);
+    assert_eq!(each(&balanced(&before), |one| one.replicas), [0, 3, 3]);
+}
