@@ -13,6 +13,7 @@ mod audit_log;
 mod backlogs;
 mod bad_input;
 mod balancing;
+mod balancing_faults;
 mod bucket_replication;
 mod cluster;
 mod cluster_health;
