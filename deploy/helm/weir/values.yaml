@@ -86,7 +86,7 @@ serviceAccount:
   name: ""
   annotations: {}
 
-# Each broker has one volume. Kubernetes does not let an upgrade change these two values.
+# Each broker has one volume. To change these values, follow "Resize the volumes" in the manual.
 persistence:
   size: 20Gi
   # The default is the cluster's default StorageClass.

@@ -5,16 +5,17 @@ the root and a pod or pod template of any version of this chart.
   env          The variables by name. A reference is represented by its JSON.
   settings     The broker settings from the file, the flags and secretSettings. No message may print a value.
   tls, sasl    The names of these Secrets.
-  secretKeys   Maps each SECRET/KEY that the pod needs to the value that names it. KEY may be empty.
+  secretKeys   The name and key of each Secret that the pod needs, and the value that names it. The key may be empty.
 */}}
 {{- define "weir.revision" -}}
 {{- $root := first . -}}
 {{- $pod := last . -}}
-{{- $revision := dict "spec" $pod.spec "env" dict "settings" dict "secretKeys" dict "tls" "" "sasl" "" -}}
+{{- $revision := dict "spec" $pod.spec "env" dict "settings" dict "tls" "" "sasl" "" -}}
 {{- $file := dig "metadata" "annotations" "weir/server.properties" "" $pod -}}
 {{- if not $file -}}
   {{- $file = lookup "v1" "ConfigMap" $root.Release.Namespace (include "weir.name" $root) | dig "data" "server.properties" "" -}}
 {{- end -}}
+{{- $keys := list -}}
 {{- $container := dict -}}
 {{- range $pod.spec.containers }}{{ if eq .name "weir" }}{{ $container = . }}{{ end }}{{ end -}}
 {{- range concat (splitList "\n" $file) $container.args -}}
@@ -31,7 +32,7 @@ the root and a pod or pod template of any version of this chart.
       {{- $value := lookup "v1" "Secret" $root.Release.Namespace .name | dig "data" .key (toJson . | b64enc) -}}
       {{- $_ := set $revision.settings $name (b64dec $value | trim) -}}
     {{- end -}}
-    {{- if not .optional }}{{ $_ := set $revision.secretKeys (printf "%s/%s" .name .key) $source }}{{ end -}}
+    {{- if not .optional }}{{ $keys = append $keys (dict "name" .name "key" .key "value" $source) }}{{ end -}}
   {{- end -}}
 {{- end -}}
 {{- $sources := dict "tls" "tls.existingSecret" "sasl" "sasl.existingSecret" "store" "objectStore.caSecret" -}}
@@ -39,9 +40,9 @@ the root and a pod or pod template of any version of this chart.
   {{- with .secret -}}
     {{- if has $volume.name (list "tls" "sasl") }}{{ $_ := set $revision $volume.name .secretName }}{{ end -}}
     {{- range .items | default (list (dict "key" "")) -}}
-      {{- $_ := set $revision.secretKeys (printf "%s/%s" $volume.secret.secretName .key) (get $sources $volume.name | default "secretMounts") -}}
+      {{- $keys = append $keys (dict "name" $volume.secret.secretName "key" .key "value" (get $sources $volume.name | default "secretMounts")) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
-{{- toJson $revision -}}
+{{- set $revision "secretKeys" $keys | toJson -}}
 {{- end -}}

@@ -119,22 +119,29 @@ Stop the cluster with `kubectl scale -n {{ .Release.Namespace }} statefulset/{{ 
 
 {{/* A rolling update deletes a pod before it learns that the new one lacks an object. */}}
 {{- define "weir.upgrade.dependencies" }}
-{{- range $path, $value := .new.secretKeys }}
-  {{- if not (hasKey $.old.secretKeys $path) }}
-    {{- $parts := split "/" $path }}
-    {{- $secret := lookup "v1" "Secret" $.Release.Namespace $parts._0 }}
+{{- $sources := list }}
+{{- range .new.secretKeys }}
+  {{- $sources = append $sources .value }}
+  {{- if not (has . $.old.secretKeys) }}
+    {{- $secret := lookup "v1" "Secret" $.Release.Namespace .name }}
     {{- if not $secret }}
-      confirm {{ $value }}: the Secret {{ $parts._0 }} does not exist. Create it first. If this upgrade creates it, confirm that and add --no-hooks.
-    {{- else if and $parts._1 (not (hasKey ($secret.data | default dict) $parts._1)) }}
-      confirm {{ $value }}: the Secret {{ $parts._0 }} lacks the key {{ $parts._1 }}. Add it first. If this upgrade adds it, confirm that and add --no-hooks.
+      confirm {{ .value }}: the Secret {{ .name }} does not exist. Create it first. If this upgrade creates it, confirm that and add --no-hooks.
+    {{- else if and .key (not (hasKey ($secret.data | default dict) .key)) }}
+      confirm {{ .value }}: the Secret {{ .name }} lacks the key {{ .key }}. Add it first. If this upgrade adds it, confirm that and add --no-hooks.
     {{- end }}
   {{- end }}
 {{- end }}
-{{- range $path, $value := .old.secretKeys }}
-  {{- if and (eq $value "secretMounts") (not (hasKey $.new.secretKeys $path)) (contains (print "/etc/weir/secrets/" $path) (toJson (list $.new.settings $.new.env))) }}
-    refuse secretMounts: a setting or variable still names a file in /etc/weir/secrets/{{ $path }}. Restore the mount, or remove that too.
-  {{- else if and (hasPrefix "objectStore." $value) (not (has $value (values $.new.secretKeys))) }}
-    confirm {{ $value }}: the brokers could lose their access to tiered records. Restore the value, or confirm that they no longer need it.
+{{- range .old.secretKeys }}
+  {{- $path := printf "/etc/weir/secrets/%s/" .name }}
+  {{- if and (eq .value "secretMounts") (not (has . $.new.secretKeys)) (contains $path (toJson (list $.new.settings $.new.env))) }}
+    refuse secretMounts: a setting or variable still names a file in {{ $path }}. Restore the mount, or remove that too.
+  {{- else if and (hasPrefix "objectStore." .value) (not (has .value $sources)) }}
+    confirm {{ .value }}: the brokers could lose their access to tiered records. Restore the value, or confirm that they no longer need it.
+  {{- end }}
+{{- end }}
+{{- range list "podMonitor" "prometheusRule" }}
+  {{- if and (get $.Values .).enabled (not ($.Capabilities.APIVersions.Has "monitoring.coreos.com/v1")) }}
+    refuse {{ . }}.enabled: this object needs the Prometheus Operator. Install it first.
   {{- end }}
 {{- end }}
 {{- $old := .old.spec.serviceAccountName | default "default" }}
