@@ -27,6 +27,7 @@ spec:
       subdomain: loadgen-agents
       restartPolicy: Never
       automountServiceAccountToken: false
+      securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -36,6 +37,7 @@ spec:
       containers:
         - name: agent
           image: loadgen:0.2.0
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           command: [loadgen, agent, --listen, "0.0.0.0:9400", --secret, /secret/secret]
           resources:
             requests: {cpu: "2", memory: 1Gi}
@@ -56,9 +58,11 @@ spec:
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
+      securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: coordinator
           image: loadgen:0.2.0
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           env:
             - {name: AGENTS, value: "3"}
             - {name: LOADGEN_BOOTSTRAP_SERVER, value: "weir:9092"}
