@@ -235,4 +235,8 @@ fn drain_refuses_a_corrupt_sole_replica_and_a_throttle_below_the_write_rate() {
         "{error}"
     );
     assert_eq!(column(at, "cluster brokers", "replicas"), [1, 1]);
+    text(at, "config set broker 1 cordoned.log.dirs=*", "");
+    eventually("the plan does not call the drain complete", || {
+        text(at, "cluster balance", "").contains("no partition can move")
+    });
 }

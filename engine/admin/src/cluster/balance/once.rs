@@ -260,11 +260,12 @@ async fn end_dry_run(
     if !args.without.is_empty() && (is_stuck || plan.changes.is_empty() && in_progress == 0) {
         evidence.check_drained(&args.without)?;
     }
+    let verdict = shortfalls::verdict(plan);
     let advice = match (in_progress + seen.future_replicas().count(), report.leader_changes()) {
         _ if !plan.is_empty() => "add --execute to start the reassignment".to_owned(),
-        (0, 0) => "no partition needs to move".to_owned(),
+        (0, 0) => verdict.to_owned(),
         (0, count) => {
-            format!("no partition needs to move; add --execute to elect {count} preferred leaders")
+            format!("{verdict}; add --execute to elect {count} preferred leaders")
         }
         (moving, _) => {
             format!("{moving} partitions are being reassigned; --execute waits for them")

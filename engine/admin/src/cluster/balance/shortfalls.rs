@@ -16,6 +16,15 @@ pub(super) fn is_fatal(shortfall: &Shortfall) -> bool {
     matches!(shortfall, Shortfall::NoRoom(_) | Shortfall::Blocked(..))
 }
 
+/// The conclusion from a plan without moves.
+pub(super) fn verdict(plan: &balancer::Plan) -> &'static str {
+    if plan.shortfalls.iter().any(is_fatal) {
+        "no partition can move"
+    } else {
+        "no partition needs to move"
+    }
+}
+
 fn cause(obstacle: Obstacle) -> &'static str {
     match obstacle {
         Obstacle::Excluded => "the topic is excluded by --exclude-topics",

@@ -242,10 +242,11 @@ impl Watcher<'_> {
             };
             elections::elect_preferred(cluster, &seen.partitions, may_lead).await?;
         }
-        let has_started = self.start_batch(cluster, seen, &mut model).await?;
+        let plan = self.start_batch(cluster, seen, &mut model).await?;
+        let has_started = !plan.is_empty();
         if !has_started && model.scope > Scope::FreeSpace {
             self.report_drained(cluster, &model).await?;
-            self.log.condition(waiting.unwrap_or_else(|| "no partition needs to move".to_owned()));
+            self.log.condition(waiting.unwrap_or_else(|| shortfalls::verdict(&plan).to_owned()));
         }
         // A preferred leader that is outside the ISR now needs its election later.
         let is_lagging =
@@ -309,13 +310,13 @@ impl Watcher<'_> {
         Ok(is_unattended(&gone).then_some(Scope::Repairs).or(relief))
     }
 
-    /// Returns whether there was anything to move.
+    /// Plans the next batch, starts it unless it is outdated, and returns it.
     async fn start_batch(
         &mut self,
         cluster: &mut Cluster,
         seen: &Observation,
         model: &mut balancer::Cluster,
-    ) -> Result<bool, String> {
+    ) -> Result<balancer::Plan, String> {
         let throttle = self.args.throttle;
         let copy_rate = throttle.unwrap_or(DEFAULT_RATE).try_into().unwrap_or(i64::MAX);
         let mut plan = self.history.next_batch(model, copy_rate);
@@ -329,7 +330,7 @@ impl Watcher<'_> {
             plan.shortfalls
                 .iter()
                 .for_each(|one| self.log.condition(shortfalls::describe(model, one)));
-            return Ok(false);
+            return Ok(plan);
         }
         let (moves, lease) = (Move::of(seen, model, &plan), self.lease);
         self.has_loose_ends = true;
@@ -344,7 +345,7 @@ impl Watcher<'_> {
             report.change_lines().iter().for_each(|line| self.log.event(line));
             directory_moves::start(cluster, &directory_moves::of(model, &plan)).await?;
         }
-        Ok(true)
+        Ok(plan)
     }
 
     async fn report_drained(
