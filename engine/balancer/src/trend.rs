@@ -3,7 +3,7 @@
 //! Retention and compaction make a size rise and fall, and a new replica of a tiered partition
 //! starts almost empty. A balancer that levels current sizes follows both forever.
 
-use crate::cluster::{Partition, Retention};
+use crate::cluster::{Mobility, Partition, Retention};
 
 const HOUR_S: f64 = 3600.0;
 /// The time constant with which old traffic is forgotten.
@@ -56,10 +56,15 @@ pub(crate) struct Trend {
     adapting_s: f64,
     /// Whether it was being reassigned at the last observation.
     was_moving: bool,
+    was_offline: bool,
     /// Whether it last shrank because a move replaced its largest replica.
     is_refilling: bool,
     /// Whether it has been seen at the top of its cycle.
     pub(crate) has_peaked: bool,
+}
+
+fn is_offline(one: &Partition) -> bool {
+    one.mobility == Mobility::Pinned && one.leader.is_none()
 }
 
 impl Trend {
@@ -70,11 +75,16 @@ impl Trend {
             replicas: one.replicas.clone(),
             peaks: [one.bytes; 2],
             was_moving: one.is_moving,
+            was_offline: is_offline(one),
             ..Self::default()
         }
     }
 
     pub(crate) fn record(&mut self, one: &Partition, seconds: f64) {
+        // No broker may report the size of an offline partition, so its return is not growth.
+        if std::mem::replace(&mut self.was_offline, is_offline(one)) || self.was_offline {
+            self.bytes = one.bytes;
+        }
         let has_moved = one.is_moving || one.replicas.iter().any(|id| !self.replicas.contains(id));
         let growth = one.bytes - self.bytes;
         if growth >= 0 {
@@ -180,6 +190,14 @@ mod tests {
         assert_eq!(observe(10.0, 3_000), (3_000, Some(100)));
         assert_eq!(observe(10.0, 10), (3_000, Some(100)));
         assert_eq!(observe(HOUR_S, 10), (10, Some(0)));
+    }
+
+    #[test]
+    fn return_of_an_offline_partition_is_not_traffic() {
+        let mut trend =
+            Trend::new(&Partition { mobility: Mobility::Pinned, ..Partition::default() });
+        trend.record(&Partition { bytes: 5_000, ..Partition::default() }, 1.0);
+        assert_eq!((trend.peak(), trend.rate()), (5_000, Some(0)));
     }
 
     fn kept_for(days: i64, bytes: i64) -> Partition {

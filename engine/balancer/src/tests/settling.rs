@@ -57,7 +57,7 @@ impl Log {
 
     fn tiered(&self) -> Option<crate::Tiered> {
         let pending_bytes = self.appended % (self.cycle / 4);
-        matches!(self.kind, Kind::Tiered | IdleTiered)
+        matches!(self.kind, Tiered | IdleTiered)
             .then_some(crate::Tiered { remote_bytes: self.appended - pending_bytes, pending_bytes })
     }
 
@@ -135,7 +135,7 @@ impl World {
     fn add_log(&mut self, number: usize, topic: &Topic, index: i64) {
         let (random, kind, unit) = (&mut self.random, topic.kind, topic.rate * self.tick_s);
         let per_tick = unit * if topic.is_skewed { between(random, 10, 30) } else { 10 } / 10;
-        let is_by_bytes = matches!(kind, RetentionBytes | Kind::Tiered);
+        let is_by_bytes = matches!(kind, RetentionBytes | Tiered);
         let floor = topic.floor_ticks * if is_by_bytes { unit } else { per_tick };
         let segment_bytes = topic.cycle_ticks * unit;
         // The cleaner waits until the closed segments are half dirty.
@@ -165,7 +165,7 @@ impl World {
         self.logs.push(Log {
             replicas: replicas.collect(),
             per_tick: if matches!(kind, Idle | IdleTiered) { 0 } else { per_tick },
-            appended: bytes + if kind == Kind::Tiered { 10 * cycle } else { 0 },
+            appended: bytes + if kind == Tiered { 10 * cycle } else { 0 },
             initial,
             kind,
             floor,
@@ -234,7 +234,7 @@ fn random_world(seed: u64) -> (World, Vec<Topic>) {
     let random = &mut Random::new(seed);
     let (count, racks) = if random.one_in(4) { (6, 3) } else { (between(random, 3, 7), 0) };
     let (brokers, is_unlimited) = (between(random, 3, count), random.one_in(10));
-    let kinds = [RetentionBytes, RetentionTime, Compacted, Kind::Tiered, Idle, IdleTiered, Growing];
+    let kinds = [RetentionBytes, RetentionTime, Compacted, Tiered, Idle, IdleTiered, Growing];
     let topics = (0..between(random, 1, 4)).map(|_| Topic {
         kind: if is_unlimited { Unlimited } else { kinds[random.below(7) as usize] },
         partitions: between(random, 5 * count, 8 * count),
@@ -302,7 +302,7 @@ fn even_placement_stays_although_segments_are_much_larger_than_the_retention() {
 
 #[test]
 fn new_broker_gets_only_its_share_of_tiered_partitions_even_if_the_watcher_restarts() {
-    for kind in [IdleTiered, Kind::Tiered] {
+    for kind in [IdleTiered, Tiered] {
         let topic = Topic { kind, partitions: 12, brokers: 2, floor_ticks: 100, ..EVEN };
         let mut world = World::new(1, 15, racked(3, 0), &[topic]);
         assert_eq!([(); 2].map(|()| world.watch(50 * MB).copies), [4, 0], "{kind:?}");
