@@ -321,9 +321,10 @@ impl Voter {
     }
 
     fn is_plausible_epoch(&self, epoch: i32) -> bool {
-        // A new node has no epoch to compare with, so it accepts a much wider range.
-        let known =
-            if self.election_state.epoch == 0 { i32::MAX / 2 } else { self.election_state.epoch };
+        // A new node accepts a much wider range. It may have learned an epoch from a quorum without
+        // a leader, whose recovery then skips many epochs, so only its empty log identifies it.
+        let floor = if self.log.offset == 0 { i32::MAX / 2 } else { 0 };
+        let known = self.election_state.epoch.max(floor);
         epoch <= known.saturating_add(EPOCHS_AHEAD_MAX)
     }
 
@@ -575,6 +576,20 @@ mod tests {
         };
         assert!(!voter.on_vote(&last, 0).is_granted && !voter.on_leader(other.id, i32::MAX, 0));
         assert!(voter.is_leader() && voter.epoch() == 3);
+    }
+
+    #[test]
+    fn only_a_node_with_an_empty_log_follows_the_epoch_jump_of_a_recovered_quorum() {
+        let [me, survivor] = [1, 2].map(|id| ReplicaKey { id: NodeId(id), directory_id: 7 });
+        for (log, expected) in [(LogEnd::default(), 100_000), (LogEnd { epoch: 1, offset: 5 }, 1)] {
+            let settings = Settings { me, election_timeout_ms: 100, fetch_timeout_ms: 200 };
+            let state = ElectionState { epoch: 1, voted_for: None };
+            let mut voter = Voter::new(settings, vec![survivor], state, log, 0, 7);
+            for epoch in [100_000, i32::MAX] {
+                voter.on_peer_epoch(survivor.id, epoch, Some(survivor.id), 0);
+                assert_eq!(voter.epoch(), expected);
+            }
+        }
     }
 
     #[test]

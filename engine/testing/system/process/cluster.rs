@@ -229,6 +229,14 @@ fn last_controller_recovers_quorum_on_operator_command() {
         cluster.kill(which);
         std::fs::remove_dir_all(cluster.nodes[which].data()).unwrap();
     }
+    // A supervisor restarts a lost node with an empty disk, and it learns the survivor's old epoch.
+    for which in [0, 2] {
+        cluster.nodes[which].spawn().unwrap();
+    }
+    eventually("controller 3 has stored an epoch", || stored_epoch(&cluster.nodes[2]) > Some(0));
+    for which in [0, 2] {
+        cluster.kill(which);
+    }
     let non_kafka_listener = std::net::TcpListener::bind(&cluster.controllers[1]);
     let (done, message) = recover_quorum(&cluster, &["--execute"]);
     assert!(!done && message.contains("still responds"), "{message}");
@@ -253,6 +261,11 @@ fn last_controller_recovers_quorum_on_operator_command() {
     wait_for_voters(&cluster, &[1, 2, 3]);
     on_any_broker(&cluster, |client| fetch_all(client, 0, 0).0.contains_key(&offset).then_some(()));
     on_any_broker(&cluster, |client| ensure_topic(client, "u", 3));
+}
+
+fn stored_epoch(node: &Broker) -> Option<i64> {
+    let state = std::fs::read(node.data().join("__cluster_metadata-0/controller.json")).ok()?;
+    serde_json::from_slice::<Value>(&state).ok()?["epoch"].as_i64()
 }
 
 const WAITS_FOR_SPACE: &str = "The controller is waiting for free disk space";
