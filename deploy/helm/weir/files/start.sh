@@ -52,8 +52,8 @@ for protection in tls sasl; do
     case ${CONFIRMED_REMOVALS-} in
       *"$protection"*) rm "$marker" ;;
       *)
-        refuse "the volume of $POD_NAME belongs to a cluster with $protection.existingSecret; restore that value," \
-          "or add $protection.existingSecret@N to confirmChanges, where N is the release's next revision (1 for helm template)"
+        refuse "the volume of $POD_NAME belongs to a cluster with $protection.existingSecret; roll back to a revision" \
+          "with that value, restore it, or add $protection.existingSecret@N to confirmChanges, where N is the release's next revision (1 for helm template)"
         ;;
     esac
   fi

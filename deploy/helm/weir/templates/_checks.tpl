@@ -1,6 +1,7 @@
 {{/* Refusals that compare values with each other, or that need a remedy. */}}
 
 {{- define "weir.checkValues" -}}
+{{- include "weir.dropNullSettings" . -}}
 {{- $name := include "weir.name" . -}}
 {{- if not (regexMatch "^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$" $name) -}}
   {{- fail (printf "%s cannot name a Service and its pods; set fullnameOverride to at most 52 lower-case letters, digits and hyphens that start with a letter" $name) -}}

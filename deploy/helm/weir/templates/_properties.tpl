@@ -11,7 +11,13 @@ config.providers.secret.param.allowed.paths=/etc/weir/sasl
 {{ printf "${secret:/etc/weir/sasl:%s-password}" . }}
 {{- end -}}
 
+{{/* Helm can leave null in the place of a setting that was removed. */}}
+{{- define "weir.dropNullSettings" -}}
+{{- range $name, $value := .Values.settings }}{{ if kindIs "invalid" $value }}{{ $_ := unset $.Values.settings $name }}{{ end }}{{ end -}}
+{{- end -}}
+
 {{- define "weir.serverProperties" -}}
+{{- include "weir.dropNullSettings" . -}}
 {{- $protocol := include "weir.protocol" . -}}
 {{- $isExternal := (.Values.external).enabled -}}
 controller.listener.names=CONTROLLER

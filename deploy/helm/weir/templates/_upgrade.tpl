@@ -38,6 +38,7 @@ Each check gets the root with the revisions .old and .new, and prints one line f
 
 {{/* The procedure for a change that nodes of two revisions cannot share. */}}
 {{- define "weir.stopFirst" -}}
+{{- if not .installed.statefulSet }}First recreate the StatefulSet with an upgrade that changes no value. {{ end -}}
 Stop the cluster with `kubectl scale -n {{ .Release.Namespace }} statefulset/{{ include "weir.name" . }} --replicas=0`, wait until its pods are gone, and then upgrade.
 {{- end -}}
 
@@ -56,6 +57,8 @@ Stop the cluster with `kubectl scale -n {{ .Release.Namespace }} statefulset/{{ 
   refuse controllers: the installed cluster has controllers={{ .old.env.CONTROLLERS }}, and these values would change that to {{ .new.env.CONTROLLERS }}. Restore replicas and controllers, or install a new release and migrate to it.
 {{- else if and (lt (int .Values.replicas) .installed.replicas) (not .Values.brokersAreDrained) }}
   refuse replicas: these values remove the brokers with ids from {{ int .Values.replicas }}. First drain each with `weir cluster balance --without ID --execute`, and then set brokersAreDrained=true.
+{{- else if and (lt (int .Values.replicas) .installed.replicas) (not .installed.isRunning) }}
+  confirm replicas: a stopped cluster cannot show that its brokers are drained. Start it with replicas={{ .installed.replicas }} first, or confirm this.
 {{- end }}
 {{- if and (ne .old.env.POD_DOMAIN .new.env.POD_DOMAIN) .installed.isRunning }}
   refuse clusterDomain: the nodes know each other by their names in {{ .old.env.POD_DOMAIN }}. {{ include "weir.stopFirst" . }}
