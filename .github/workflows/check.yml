@@ -37,7 +37,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: ["backends,install,criterion", "timing,loadgen,releases,alerts,balancing,tiered", java, suites, "audit,fuzz,simulations", mutants, seeds]
+        parts: ["backends,install,criterion", "timing,loadgen,releases,alerts,balancing,tiered", kubernetes, java, suites, "audit,fuzz,simulations", mutants, seeds]
     steps:
       - uses: actions/checkout@v4
         with:

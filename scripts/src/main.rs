@@ -54,6 +54,7 @@ fn run(verb: Verb) -> Done {
         Verb::ImageLicences => image::third_party_licences().map(|text| print!("{text}")),
         Verb::ImageTest { bench: true, programs, .. } => image::bench(programs.as_deref()),
         Verb::ImageTest { only, programs, .. } => image::test(&only, programs.as_deref()),
+        Verb::Kubernetes { only } => image::test_on_kubernetes(&only),
         Verb::DebTest { only, programs } => deb_test::run(&only, programs.as_deref()),
         Verb::InstallTest => install_test::run(),
         Verb::Isolated { command } => Err(steps::exec(&command)),

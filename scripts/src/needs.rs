@@ -4,7 +4,7 @@
 use crate::bench::profile;
 use crate::bench::regressions::instructions::install_valgrind;
 use crate::check::{self, javascript_lint, python_lint};
-use crate::compat::operations::{LAST_RELEASE, RELEASES};
+use crate::compat::operations::{LAST_RELEASE, RELEASES, RELEASES_WITH_CHART};
 use crate::compat::{
     alerts, connect, franz_go, java_suites, mixed_cluster, suite_sources, suites, tiered,
 };
@@ -12,7 +12,7 @@ use crate::release::{image, install_test};
 use crate::support::kafka;
 use crate::support::steps::Done;
 use crate::tools::install::{self, Tool, tool};
-use crate::tools::{crates, debian, engines, node, python};
+use crate::tools::{crates, debian, engines, kubernetes, node, python};
 use crate::verbs::{Verb, Xtask};
 use clap::Parser as _;
 
@@ -36,10 +36,8 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
         | Verb::Soak { .. } => Vec::new(),
         Verb::Fuzz { .. } => vec![tool(check::fuzz::install)],
         Verb::Check(options) => return Some(of_check(options)),
-        Verb::ImageTest { .. } => {
-            let own = [clients(), tool(image::download_packages), tool(tiered::seaweedfs)];
-            engines::tools().into_iter().chain(own).collect()
-        }
+        Verb::ImageTest { .. } => of_image_test(),
+        Verb::Kubernetes { .. } => of_kubernetes(),
         Verb::DebTest { .. } => vec![tool(image::download_packages)],
         Verb::InstallTest => {
             vec![tool(image::download_packages), tool(install_test::install_from_git)]
@@ -87,6 +85,17 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
     };
     tools.push(tool(crates::of_checkout));
     Some(tools)
+}
+
+fn of_image_test() -> Vec<Tool> {
+    let own = [python::CLIENTS.tool(), tool(image::download_packages), tool(tiered::seaweedfs)];
+    engines::tools().into_iter().chain(own).collect()
+}
+
+fn of_kubernetes() -> Vec<Tool> {
+    let sources = RELEASES_WITH_CHART.iter().map(|commit| tool(|| crates::of_commit(commit)));
+    let own = [python::CLIENTS.tool(), tool(image::download_packages)];
+    sources.chain(own).chain(kubernetes::tools()).collect()
 }
 
 fn install_perf() -> Done {

@@ -35,6 +35,12 @@ pub(crate) enum Verb {
     },
     /// Print the third-party licences that the container image includes
     ImageLicences,
+    /// Run the Helm chart, its runbooks and its upgrades on a single-node Kubernetes (needs root and cgroup v1)
+    Kubernetes {
+        /// Only the scenarios whose names contain this
+        #[arg(default_value = "")]
+        only: String,
+    },
     /// Build the container image and run it on Docker and Podman, with Compose and Testcontainers (needs root and kcat)
     ImageTest {
         /// Only the scenarios whose names contain this

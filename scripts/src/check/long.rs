@@ -26,6 +26,8 @@ pub(crate) enum Part {
     Alerts,
     /// The balancer on real brokers under load
     Balancing,
+    /// The Helm chart on a real Kubernetes
+    Kubernetes,
     /// Tiered storage on a real S3 server, through crashes and a restore
     Tiered,
     /// Criterion against the last release, and clippy on the comparators
@@ -80,6 +82,7 @@ impl Part {
             Self::Releases => vec![Xtask(&["releases"], &["git", "python3"])],
             Self::Alerts => vec![Xtask(&["alerts"], &["python3"])],
             Self::Balancing => vec![Xtask(&["balancing"], &["python3"])],
+            Self::Kubernetes => vec![Xtask(&["kubernetes"], &["git", "python3", "ip", "openssl"])],
             Self::Tiered => vec![Xtask(&["tiered"], &["python3"])],
             Self::Criterion => {
                 vec![Xtask(&["bench", "--compare", LAST_RELEASE], &["git"]), Step::Comparators]

@@ -10,6 +10,8 @@ use std::path::Path;
 pub(crate) const RELEASES: [&str; 4] = ["7b6f476", "919a7f9", "e4b4a877", "d3aeaa57"];
 /// The commit of the newest release, with which the regression checks compare the checkout.
 pub(crate) const LAST_RELEASE: &str = RELEASES[RELEASES.len() - 1];
+/// The releases that have a Helm chart.
+pub(crate) const RELEASES_WITH_CHART: &[&str] = RELEASES.split_at(2).1;
 const PROGRAMS: [&str; 2] = ["weir", "loadgen"];
 
 /// Tests the operating procedures of `docs/operations` on real processes. Only the scenarios whose
@@ -41,7 +43,7 @@ fn run_with_programs(script: &str, only: &str, with_kafka: bool) -> Done {
 pub(crate) fn releases(only: &str) -> Done {
     steps::build_programs(&PROGRAMS)?;
     for commit in RELEASES {
-        build_release(commit, &top().join("target/releases"))?;
+        build_release(commit)?;
     }
     run_script("releases.py", only, &[])
 }
@@ -61,7 +63,9 @@ fn run_script(script: &str, only: &str, env: &[(&str, &Path)]) -> Done {
     )
 }
 
-fn build_release(commit: &str, home: &Path) -> Done {
+/// Builds the programs of a release into `target/releases/COMMIT`, unless they are there.
+pub(crate) fn build_release(commit: &str) -> Done {
+    let home = top().join("target/releases");
     let (programs, source) = (home.join(commit), home.join(commit).join("source"));
     if PROGRAMS.iter().all(|program| programs.join(program).exists()) {
         return Ok(());

@@ -3,10 +3,11 @@
 //! `deploy/image/assemble.sh` supplies the only layer, and the last stage of the Dockerfile
 //! supplies the configuration, so the archive and `docker build` describe the same image.
 
+use crate::compat::operations::{RELEASES_WITH_CHART, build_release};
 use crate::release::licences;
 use crate::support::isolation;
 use crate::support::steps::{self, Done, top};
-use crate::tools::{engines, install, python};
+use crate::tools::{engines, install, kubernetes, python};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -204,13 +205,27 @@ fn health_check(instruction: &str) -> Option<Value> {
 /// Runs the scenarios whose names contain `only`, on an image of `programs` or of a debug build.
 pub(crate) fn test(only: &str, programs: Option<&Path>) -> Done {
     let build = || steps::build_programs(&["weir", "loadgen"]).map(|()| "debug");
-    run_script(&["images.py", only], programs, build)
+    run_script(&["images.py", only], programs, engines::variables, build)
+}
+
+/// Runs the Helm chart's scenarios whose names contain `only` on a Kubernetes cluster.
+pub(crate) fn test_on_kubernetes(only: &str) -> Done {
+    let build = || {
+        RELEASES_WITH_CHART.iter().try_for_each(|commit| build_release(commit))?;
+        steps::build_programs(&["weir", "loadgen"]).map(|()| "debug")
+    };
+    run_script(&["kubernetes.py", only], None, kubernetes::variables, build)
 }
 
 /// Reports the time to ready and the idle memory of an image of `programs` or of a release build.
 pub(crate) fn bench(programs: Option<&Path>) -> Done {
     let build = || steps::build_released().map(|()| "release");
-    run_script(&["container_benchmark.py", &BENCH_ROUNDS.to_string()], programs, build)
+    run_script(
+        &["container_benchmark.py", &BENCH_ROUNDS.to_string()],
+        programs,
+        engines::variables,
+        build,
+    )
 }
 
 /// Builds a container image of `programs`, and runs a Python test script on it. Without `programs`,
@@ -218,12 +233,11 @@ pub(crate) fn bench(programs: Option<&Path>) -> Done {
 fn run_script(
     [script, argument]: &[&str; 2],
     programs: Option<&Path>,
+    find_tools: fn() -> Result<Vec<(&'static str, PathBuf)>, String>,
     build_profile: impl Fn() -> Result<&'static str, String>,
 ) -> Done {
     let tools = match steps::output("id", &["-u"])? == "0" && has_debian_packages() {
-        true => {
-            python::CLIENTS.interpreter().and_then(|python| Ok((python, engines::variables()?)))
-        }
+        true => python::CLIENTS.interpreter().and_then(|python| Ok((python, find_tools()?))),
         false => Err("containers need root, and the image needs Debian's packages".to_owned()),
     };
     let Ok((python, variables)) = tools.inspect_err(|why| println!("    skipped: {script}: {why}"))

@@ -9,15 +9,21 @@ pub(crate) fn program(name: &str, package: &str) -> Result<PathBuf, String> {
     if let Ok(path) = steps::output("sh", &["-c", &format!("command -v {name}")]) {
         return Ok(path.into());
     }
-    let home = top().join("target/compat").join(package.split('=').next().unwrap_or(package));
+    Ok(environment(package.split('=').next().unwrap_or(package), package)?.join(name))
+}
+
+/// Installs the space-separated `packages` into `target/compat/NAME`, and returns the directory of
+/// their programs.
+pub(crate) fn environment(name: &str, packages: &str) -> Result<PathBuf, String> {
+    let home = top().join("target/compat").join(name);
     let prefix = home.join("env").display().to_string();
-    install::once(&home, package, || {
+    install::once(&home, packages, || {
         if !works("micromamba", &["--version"]) {
-            return Err(format!("put {name} or micromamba on the PATH"));
+            return Err(format!("put micromamba on the PATH to install {name}"));
         }
-        let channel = ["--override-channels", "--channel", "conda-forge"];
-        let create = ["create", "--yes", "--quiet", "--prefix", &prefix, package];
-        install::download(&home, "micromamba", &[&create[..], &channel].concat())
+        let mut args = vec!["create", "--yes", "--quiet", "--prefix", &prefix];
+        args.extend(packages.split(' ').chain(["--override-channels", "--channel", "conda-forge"]));
+        install::download(&home, "micromamba", &args)
     })?;
-    Ok(home.join("env/bin").join(name))
+    Ok(home.join("env/bin"))
 }

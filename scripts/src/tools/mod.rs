@@ -7,5 +7,6 @@ pub(crate) mod crates;
 pub(crate) mod debian;
 pub(crate) mod engines;
 pub(crate) mod install;
+pub(crate) mod kubernetes;
 pub(crate) mod node;
 pub(crate) mod python;

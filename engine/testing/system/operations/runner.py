@@ -25,8 +25,8 @@ def run_one(scenario):
     os._exit(code)
 
 
-def main(scenarios):
-    """The argument selects the scenarios whose names contain it."""
+def main(scenarios, limit="400"):
+    """The argument selects the scenarios whose names contain it. Each gets `limit` seconds."""
     if sys.argv[1:2] == ["--one"]:
         run_one(scenarios[sys.argv[2]])
     names = [name for name in scenarios if "".join(sys.argv[1:2]) in name]
@@ -34,7 +34,7 @@ def main(scenarios):
 
     def run(name):
         started = time.monotonic()
-        line = ["timeout", "-k", "5", "400", sys.executable, sys.argv[0], "--one", name]
+        line = ["timeout", "-k", "5", limit, sys.executable, sys.argv[0], "--one", name]
         done = subprocess.run(
             line, check=False, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
         )
