@@ -222,9 +222,10 @@ impl Partition {
         self.tiered.map_or(self.bytes, |tiered| tiered.pending_bytes.min(self.bytes))
     }
 
-    /// The space that a new replica needs. Writes make a tiered one as large as the others.
+    /// The space that a new replica needs. Writes make a tiered one as large as the others, and
+    /// a short observation cannot show that none will come.
     pub(crate) fn needed_bytes(&self) -> i64 {
-        if self.rate.max(self.recent_rate) > 0 { self.bytes } else { self.copy_bytes() }
+        if self.tiered.is_some() { self.peak() } else { self.bytes }
     }
 
     /// The size by which brokers are leveled, which does not follow the deletion of segments.

@@ -166,7 +166,8 @@ impl Placement<'_> {
         let own = if load == Load::Traffic { &source.by_traffic } else { &source.by_bytes };
         match (search.kind, load) {
             (Kind::Leadership, Load::Traffic) => {
-                let all = nearest(&source.led, ideal, gap, most);
+                // A leader with nearly the whole gap would only reverse it.
+                let all = nearest(&source.led, ideal, gap - gap / 8, most);
                 all.map(|at| step(Transfer::Leadership(at))).find(improves)
             }
             (Kind::Leadership, _) => {

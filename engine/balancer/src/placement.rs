@@ -73,6 +73,8 @@ pub(crate) struct NodeState {
     copied: i64,
     /// The bytes by which its initial and added replicas grow until their peaks.
     growth: i64,
+    /// The part of that growth by which its initial tiered replicas, which start small, fill up.
+    refill: i64,
     /// One for each of its log directories.
     pub(crate) fills: Vec<Fill>,
     loads: Loads,
@@ -98,7 +100,7 @@ impl NodeState {
     pub(crate) fn has_room(&self, bytes: i64, percent: i64) -> bool {
         let intake = self.intake + bytes;
         self.broker.space.is_none_or(|space| intake < space.intake_max)
-            && self.initial_bytes + intake < self.limit(percent.min(FULL_PERCENT))
+            && self.initial_bytes + self.refill + intake < self.limit(percent.min(FULL_PERCENT))
     }
 
     /// Whether a new replica also fits when all are at their peaks, so that it need not leave again.
@@ -165,6 +167,7 @@ fn node_states(cluster: &Cluster) -> Vec<NodeState> {
         broker,
         copied: 0,
         growth: 0,
+        refill: 0,
         fills: Vec::new(),
         initial_bytes: 0,
         intake: 0,
@@ -253,6 +256,9 @@ impl<'c> Placement<'c> {
             let growth =
                 |(at, bytes): &(usize, i64)| (self.cluster.partitions[*at].peak() - bytes).max(0);
             state.initial_bytes = directories.iter().map(|dir| dir.used).sum();
+            let is_tiered = |(at, _): &&(usize, i64)| self.cluster.partitions[*at].tiered.is_some();
+            let all = directories.iter().flat_map(|dir| &dir.replicas);
+            state.refill = all.filter(is_tiered).map(growth).sum();
             let peak = |dir: &Directory| dir.used + dir.replicas.iter().map(growth).sum::<i64>();
             state.fills =
                 directories.iter().map(|dir| Fill { arrived: 0, peak: peak(dir) }).collect();

@@ -39,12 +39,26 @@ fn batch_holds_only_the_moves_that_outrun_their_writes_together() {
 }
 
 #[test]
-fn tiered_replica_needs_room_for_its_local_size_only_if_it_is_written() {
-    let mut before = drain(Throttle::default());
-    with_free(&mut before, &[100, 100, 5]);
+fn tiered_replica_needs_room_for_its_local_size_before_and_after_its_move() {
+    let mut all = drain(Throttle::default());
+    with_free(&mut all, &[100, 100, 15]);
     let tiered = Some(Tiered { remote_bytes: 9 * MB, pending_bytes: MB });
-    before.partitions.iter_mut().for_each(|one| one.tiered = tiered);
-    assert_eq!(each(&balanced(&before), |one| one.replicas), [3, 3, 0]);
-    before.partitions.iter_mut().for_each(|one| one.recent_rate = 0);
-    assert_eq!(each(&balanced(&before), |one| one.replicas), [0, 3, 3]);
+    all.partitions.iter_mut().for_each(|one| one.tiered = tiered);
+    all.scope = Scope::Repairs;
+    assert_eq!(plan(&all, None).changes.len(), 1);
+    // The new replica has copied only what was not uploaded.
+    all.partitions[0].replicas = vec![3, 2];
+    with_free(&mut all, &[100, 100, 14]);
+    let (used, free, replicas) = (MB, 14 * MB, vec![(0, MB)]);
+    all.brokers[2].directories = vec![Directory { used, free, replicas, ..Directory::default() }];
+    assert_eq!(plan(&all, None).shortfalls, [Shortfall::NoRoom(vec![1, 2])]);
+}
+
+#[test]
+fn leader_stays_if_its_move_would_only_reverse_the_imbalance() {
+    let mut all = cluster(&[""; 2], &[(&[1, 2][..], 10), (&[1, 2], 10), (&[2, 1], 10)]);
+    for (one, percent) in all.partitions.iter_mut().zip([100, 102, 100]) {
+        one.rate = MB / 100 * percent;
+    }
+    assert_eq!(plan(&all, None).changes, []);
 }
