@@ -21,6 +21,7 @@ use wire::messages::{
 /// The maximum number of reassignments per request. Each request becomes one batch in the metadata
 /// log.
 const MOVES_AT_ONCE: usize = 5_000;
+const OUTAGE_MAX: Duration = Duration::from_secs(120);
 
 /// Submits these reassignments and returns the number accepted. `None` as the replica list cancels
 /// a reassignment.
@@ -213,11 +214,12 @@ pub(super) async fn wait_for_reassignments(
     plan: Option<&[PartitionAssignment]>,
     mut diagnose: impl AsyncFnMut(&mut Cluster),
 ) -> Result<(), String> {
-    let mut progress = Progress::default();
+    let (mut progress, mut all) = (Progress::default(), ongoing(cluster).await?);
     loop {
-        let all = ongoing(cluster).await?;
         let moving = of_plan(&all, plan);
         if moving.is_empty() {
+            // A broker may have closed an idle connection during the wait.
+            cluster.disconnect();
             return Ok(());
         }
         if progress.is_due(clock::now()) {
@@ -232,7 +234,30 @@ pub(super) async fn wait_for_reassignments(
             diagnose(cluster).await;
         }
         timer::sleep(POLL_INTERVAL).await;
+        all = through_outage(cluster, ongoing).await?;
     }
+}
+
+/// Repeats a poll that fails, so that a long wait survives the restart of a broker or a rotation
+/// of credentials.
+pub(super) async fn through_outage<T>(
+    cluster: &mut Cluster,
+    mut poll: impl AsyncFnMut(&mut Cluster) -> Result<T, String>,
+) -> Result<T, String> {
+    let (deadline, mut result) = (clock::now() + OUTAGE_MAX, poll(cluster).await);
+    if result.is_err() {
+        print_note("a request has failed; retrying for up to 2 minutes");
+    }
+    while result.is_err() && clock::now() < deadline {
+        timer::sleep(Duration::from_secs(1)).await;
+        cluster.disconnect();
+        // The broker that took the requests for the controller may be gone.
+        result = match cluster.metadata(Some(Vec::new())).await {
+            Ok(_) => poll(cluster).await,
+            Err(why) => Err(why.into()),
+        };
+    }
+    result
 }
 
 /// The bytes that the new replicas have yet to copy, if any size is known.

@@ -240,3 +240,46 @@ fn drain_refuses_a_corrupt_sole_replica_and_a_throttle_below_the_write_rate() {
         text(at, "cluster balance", "").contains("no partition can move")
     });
 }
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn drain_keeps_waiting_while_every_broker_restarts() {
+    let mut cluster = brokers(2, |_| Vec::new());
+    let at = &cluster.nodes[0].address.clone();
+    create(at, "t", "", &[&[1]]);
+    text(at, "produce t", &megabytes(10));
+    let mut drain = Running::start(at, "cluster balance --execute --throttle 1kB --without 1");
+    let mut lines = BufReader::new(drain.0.stderr.take().unwrap()).lines();
+    let mut prints = |part: &str| lines.any(|line| line.unwrap().contains(part));
+    assert!(prints("are being reassigned"));
+    cluster.nodes.iter_mut().for_each(|node| _ = node.kill());
+    assert!(prints("retrying"));
+    cluster.start();
+    assert!(prints("are being reassigned"));
+}
+
+#[test]
+#[ignore = "needs root to mount a tmpfs: cargo xtask check"]
+fn move_to_a_dead_target_is_cancelled_if_its_source_has_no_room_for_a_second_replica() {
+    let disk = Mounted::tmpfs(16 << 20);
+    let small = format!("--log.dirs={}/data", disk.0.path().display());
+    let mut cluster = brokers(2, |id| match id {
+        1 => vec![small.clone(), "--weir.journal.bytes=0".to_owned()],
+        _ => Vec::new(),
+    });
+    let at = &cluster.nodes[0].address.clone();
+    create(at, "t", "", &[&[1]]);
+    text(at, "produce t", &megabytes(9));
+    let drain = Running::start(at, "cluster balance --execute --throttle 1kB --without 1");
+    eventually("the move runs", || !rows(at, "cluster reassign verify").is_empty());
+    drop(drain);
+    cluster.nodes[1].kill();
+    eventually("broker 2 is fenced", || {
+        let status = Running::start(at, "cluster balance --status").finish(b"");
+        String::from_utf8_lossy(&status.stdout).contains("broker 2, is fenced")
+    });
+    let mut remedy = Running::start(at, "cluster balance --execute --without 2");
+    eventually("the command ends", || remedy.0.try_wait().unwrap().is_some());
+    assert!(remedy.finish(b"").status.success());
+    assert_eq!(column(at, "cluster partitions t", "replicas"), [json!([1])]);
+}

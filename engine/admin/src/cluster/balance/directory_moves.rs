@@ -6,7 +6,7 @@ use crate::cluster::known::print_note;
 use crate::cluster::plan_dirs::{address_of, request};
 use crate::cluster::plan_file::LogDirs;
 use crate::cluster::progress::Progress;
-use crate::cluster::reassignments::POLL_INTERVAL;
+use crate::cluster::reassignments::{POLL_INTERVAL, through_outage};
 use crate::failures::{format_error, join_failures};
 use crate::view::warn;
 use balancer::History;
@@ -55,7 +55,8 @@ pub(super) async fn start(cluster: &mut Cluster, wanted: &LogDirs) -> Result<(),
 pub(super) async fn finish(cluster: &mut Cluster, wanted: &LogDirs) -> Result<(), String> {
     let (mut progress, mut history) = (Progress::default(), History::default());
     loop {
-        let (seen, _) = Observation::take_partial(cluster, &[]).await?;
+        let observe = async |cluster: &mut Cluster| Observation::take_partial(cluster, &[]).await;
+        let (seen, _) = through_outage(cluster, observe).await?;
         let left = Vec::from_iter(
             seen.future_replicas()
                 .map(|one| (seen.size_on(one.broker, &one.id).unwrap_or(0) - one.copied).max(0)),

@@ -9,7 +9,7 @@ use crate::cluster::known::print_note;
 use crate::cluster::reassignments::{alter, current_assignments, wait_for_reassignments, without};
 use crate::failures::join_failures;
 use crate::view::warn;
-use balancer::{Budget, Goal, History, Plan};
+use balancer::{Budget, Goal, History, Obstacle, Plan, Shortfall};
 use client::Cluster;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,6 +49,31 @@ fn waves<'m>(
         waves[at].moves.push(one);
     }
     waves
+}
+
+/// Cancels the moves to `leaving` brokers for which the plan has no other target. Their sources
+/// still have the replicas, so that needs no room. Returns whether there were any.
+pub(super) async fn cancel_without_target(
+    cluster: &mut Cluster,
+    seen: &Observation,
+    plan: &Plan,
+    leaving: &[i32],
+) -> Result<bool, String> {
+    let ids = Vec::from_iter(seen.partitions.keys());
+    let unplaced = plan.shortfalls.iter().flat_map(|one| match one {
+        Shortfall::NoRoom(all) | Shortfall::Blocked(Obstacle::Throttle, all) => &all[..],
+        _ => &[],
+    });
+    let hopeless = unplaced.map(|at| ids[*at]).filter(|id| {
+        seen.moving
+            .get(id)
+            .is_some_and(|[_, adding, _]| adding.iter().any(|to| leaving.contains(to)))
+    });
+    let count = alter(cluster, hopeless.map(|id| (id.clone(), None))).await?;
+    if count > 0 {
+        print_note(&format!("cancelled {count} reassignments to a broker that --without names"));
+    }
+    Ok(count > 0)
 }
 
 /// Runs the moves, and waits for them and for those in progress. Returns false if they are outdated.

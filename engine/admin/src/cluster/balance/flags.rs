@@ -37,7 +37,7 @@ pub(crate) struct Balance {
     #[arg(long, requires = "watch", value_name = "DURATION", value_parser = units::timeout)]
     pub(super) replace_after: Option<Duration>,
     /// With --watch, rewrite this file at least every 30s while the watcher reaches the cluster and
-    /// lacks no permission, so that a probe can check its age
+    /// is denied no request, so that a probe can check its age
     #[arg(long, requires = "watch", value_name = "PATH")]
     pub(super) heartbeat_file: Option<PathBuf>,
 }

@@ -320,7 +320,9 @@ pub(crate) async fn run(
                 "a watcher balances this cluster, and fills a drained broker again unless it is cordoned",
             );
         }
-        if !execution::execute(cluster, &seen, &model, &plan, args.throttle).await? {
+        if execution::cancel_without_target(cluster, &seen, &plan, &args.without).await?
+            || !execution::execute(cluster, &seen, &model, &plan, args.throttle).await?
+        {
             outdated += 1;
             if outdated == OUTDATED_MAX {
                 return Err(

@@ -1,5 +1,6 @@
 //! Describes what a plan leaves wrong, with the remedy.
 
+use super::limits::DIRECTORY_RATE;
 use balancer::{Cluster, FULL_PERCENT, Obstacle, Shortfall, TOLERANCE_PERCENT};
 
 const NAMES_SHOWN_MAX: usize = 5;
@@ -37,6 +38,15 @@ fn cause(obstacle: Obstacle) -> &'static str {
     }
 }
 
+/// The first remedy for these overfull log directories, if their moves are throttled.
+fn directory_rate_remedy(cluster: &Cluster, directories: &[(i32, String)]) -> String {
+    let mut throttled = cluster.brokers.iter().filter(|one| one.throttle.directories.is_some());
+    match throttled.any(|one| directories.iter().any(|(id, _)| *id == one.id)) {
+        true => format!("raise {DIRECTORY_RATE} above the write rate of their partitions, "),
+        false => String::new(),
+    }
+}
+
 pub(super) fn describe(cluster: &Cluster, shortfall: &Shortfall) -> String {
     let names = |all: &[usize]| {
         let partitions = all.iter().map(|at| &cluster.partitions[*at]);
@@ -59,8 +69,9 @@ pub(super) fn describe(cluster: &Cluster, shortfall: &Shortfall) -> String {
             format!("{} cannot move: {}", names(all), cause(*obstacle))
         }
         Shortfall::OverfullDirectories(all) => format!(
-            "the log directory {} stays more than {FULL_PERCENT}% full, because its replicas cannot move now or fit nowhere else; {room}",
-            some_of(all.iter().map(|(id, path)| format!("{path} of broker {id}")))
+            "the log directory {} stays more than {FULL_PERCENT}% full, because its replicas cannot move now or fit nowhere else; {}{room}",
+            some_of(all.iter().map(|(id, path)| format!("{path} of broker {id}"))),
+            directory_rate_remedy(cluster, all)
         ),
         Shortfall::MissingRacks(ids) => format!(
             "replicas are not spread over racks, because only some brokers have one; set broker.rack on broker {}",

@@ -246,7 +246,8 @@ impl Watcher<'_> {
         let has_started = !plan.is_empty();
         if !has_started && model.scope > Scope::FreeSpace {
             self.report_drained(cluster, &model).await?;
-            self.log.condition(waiting.unwrap_or_else(|| shortfalls::verdict(&plan).to_owned()));
+            let verdict = hidden_topics(cluster, seen).await?.or(waiting);
+            self.log.condition(verdict.unwrap_or_else(|| shortfalls::verdict(&plan).to_owned()));
         }
         // A preferred leader that is outside the ISR now needs its election later.
         let is_lagging =
@@ -372,6 +373,19 @@ impl Watcher<'_> {
 fn overfull_brokers(model: &balancer::Cluster) -> impl Iterator<Item = i32> {
     let all = model.brokers.iter();
     all.filter(|one| one.directories.iter().any(Directory::is_overfull)).map(|one| one.id)
+}
+
+/// Names the topics that the log directories hold and that the watcher may not describe.
+async fn hidden_topics(
+    cluster: &mut Cluster,
+    seen: &Observation,
+) -> Result<Option<String>, String> {
+    let mut held = seen.disks.values().flat_map(|disks| disks.sizes.keys());
+    if held.all(|id| seen.partitions.contains_key(id)) {
+        return Ok(None);
+    }
+    let denial = Evidence::gather(cluster).await?.check_permissions(|_| true).err();
+    Ok(denial.map(|why| format!("the balance is unknown: {why}")))
 }
 
 /// Why only the moves that free space may run now.
