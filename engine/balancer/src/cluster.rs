@@ -203,6 +203,8 @@ pub struct Partition {
     pub recent_rate: i64,
     /// `None` if the settings are unknown.
     pub retention: Option<Retention>,
+    /// Whether its topic is tiered. A leader that was just elected does not report `tiered` yet.
+    pub is_tiered: bool,
     /// `None` if a new replica copies the whole local log.
     pub tiered: Option<Tiered>,
     /// Which moves it allows.
@@ -225,7 +227,7 @@ impl Partition {
     /// The space that a new replica needs. Writes make a tiered one as large as the others, and
     /// a short observation cannot show that none will come.
     pub(crate) fn needed_bytes(&self) -> i64 {
-        if self.tiered.is_some() { self.peak() } else { self.bytes }
+        if self.is_tiered { self.peak() } else { self.bytes }
     }
 
     /// The size by which brokers are leveled, which does not follow the deletion of segments.

@@ -256,7 +256,7 @@ impl<'c> Placement<'c> {
             let growth =
                 |(at, bytes): &(usize, i64)| (self.cluster.partitions[*at].peak() - bytes).max(0);
             state.initial_bytes = directories.iter().map(|dir| dir.used).sum();
-            let is_tiered = |(at, _): &&(usize, i64)| self.cluster.partitions[*at].tiered.is_some();
+            let is_tiered = |(at, _): &&(usize, i64)| self.cluster.partitions[*at].is_tiered;
             let all = directories.iter().flat_map(|dir| &dir.replicas);
             state.refill = all.filter(is_tiered).map(growth).sum();
             let peak = |dir: &Directory| dir.used + dir.replicas.iter().map(growth).sum::<i64>();

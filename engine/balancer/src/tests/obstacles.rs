@@ -43,11 +43,11 @@ fn tiered_replica_needs_room_for_its_local_size_before_and_after_its_move() {
     let mut all = drain(Throttle::default());
     with_free(&mut all, &[100, 100, 15]);
     let tiered = Some(Tiered { remote_bytes: 9 * MB, pending_bytes: MB });
-    all.partitions.iter_mut().for_each(|one| one.tiered = tiered);
+    all.partitions.iter_mut().for_each(|one| (one.is_tiered, one.tiered) = (true, tiered));
     all.scope = Scope::Repairs;
     assert_eq!(plan(&all, None).changes.len(), 1);
-    // The new replica has copied only what was not uploaded.
-    all.partitions[0].replicas = vec![3, 2];
+    // The new replica has copied only what was not uploaded, and has not read the store yet.
+    (all.partitions[0].replicas, all.partitions[0].tiered) = (vec![3, 2], None);
     with_free(&mut all, &[100, 100, 14]);
     let (used, free, replicas) = (MB, 14 * MB, vec![(0, MB)]);
     all.brokers[2].directories = vec![Directory { used, free, replicas, ..Directory::default() }];

@@ -158,6 +158,7 @@ impl World {
             index: index as i32,
             replicas: (0..topic.factor).map(broker).collect(),
             replication_factor: topic.factor as usize,
+            is_tiered: matches!(kind, Tiered | IdleTiered),
             retention: (kind != Compacted).then_some(retention),
             ..Partition::default()
         };

@@ -252,7 +252,7 @@ fn drain_keeps_waiting_while_every_broker_restarts() {
     let mut lines = BufReader::new(drain.0.stderr.take().unwrap()).lines();
     let mut prints = |part: &str| lines.any(|line| line.unwrap().contains(part));
     assert!(prints("are being reassigned"));
-    cluster.nodes.iter_mut().for_each(|node| _ = node.kill());
+    cluster.nodes.iter_mut().for_each(testkit::Broker::kill);
     assert!(prints("retrying"));
     cluster.start();
     assert!(prints("are being reassigned"));

@@ -101,6 +101,7 @@ impl Observation {
         let is_corrupt = one.leader_id >= 0
             && is_unreadable(&one.leader_id)
             && one.isr_nodes.iter().all(is_unreadable);
+        let tiered = self.disks.get(&one.leader_id).and_then(|disks| disks.tiered.get(id)).copied();
         let settings = self.settings.get(&id.0).copied().unwrap_or_default();
         balancer::Partition {
             topic: id.0.clone(),
@@ -112,7 +113,8 @@ impl Observation {
             min_isr: settings.min_isr,
             bytes: largest(&one.isr_nodes).or_else(|| largest(&one.replica_nodes)).unwrap_or(0),
             retention: settings.retention,
-            tiered: self.disks.get(&one.leader_id).and_then(|disks| disks.tiered.get(id)).copied(),
+            is_tiered: settings.is_tiered || tiered.is_some(),
+            tiered,
             mobility,
             is_moving,
             obstacle: is_corrupt.then_some(Obstacle::Corrupt),

@@ -21,6 +21,7 @@ const NAMES: [&str; 9] = [
 #[derive(Clone, Copy, Default)]
 pub(crate) struct TopicSettings {
     pub(super) min_isr: usize,
+    pub(super) is_tiered: bool,
     pub(super) retention: Option<Retention>,
 }
 
@@ -34,15 +35,16 @@ fn parse(topic: &str, values: &Values) -> Result<TopicSettings, String> {
     let has = |name: &str, word| {
         values.get(name).is_some_and(|value| value.to_lowercase().contains(word))
     };
+    let is_tiered = has("remote.storage.enable", "true");
     let limit = |name: &str| {
-        let local =
-            number(&format!("local.{name}"))?.filter(|_| has("remote.storage.enable", "true"));
+        let local = number(&format!("local.{name}"))?.filter(|_| is_tiered);
         number(name).map(|total| local.or(total.filter(|_| has("cleanup.policy", "delete"))))
     };
     let (bytes, ms) = (limit("retention.bytes")?, limit("retention.ms")?);
     let segment = number("segment.bytes")?.zip(number("segment.ms")?);
     Ok(TopicSettings {
         min_isr: number("min.insync.replicas")?.map_or(0, |min| min as usize),
+        is_tiered,
         retention: segment.map(|(segment_bytes, segment_ms)| Retention {
             bytes,
             ms,
