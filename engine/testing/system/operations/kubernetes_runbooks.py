@@ -36,7 +36,7 @@ def maintenance_keeps_every_record(release):
             "Resize the volumes",
             "Stop the cluster for a backup",
             "Work on the volume of a stopped node",
-            "Add a broker",
+            "Add a pod",
         ]:
             release.follow(heading)
             assert release.settle() == cluster_id, heading
