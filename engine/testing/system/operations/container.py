@@ -75,9 +75,7 @@ class Container:
         volumes=None,
         read_only=True,
         user=None,
-        groups=(),
         memory=512 * MIB,
-        hostname=None,
         ports=None,
         is_attached=True,
     ):
@@ -86,9 +84,9 @@ class Container:
         self.log.touch()
         self.process, self.ip = None, network.attach(name)
         flags = ["--name", name, "--pull=never", "--cap-drop=ALL", *self.engine.run_options]
-        flags += ["--health-interval=1h", "--hostname", hostname or name]
+        flags += ["--health-interval=1h", "--hostname", name]
         flags += ["--network", network.name, "--ip", self.ip] if is_attached else ["--network=host"]
-        flags += ["--read-only"] * read_only + [f"--group-add={group}" for group in groups]
+        flags += ["--read-only"] * read_only
         flags += [f"--user={user}"] * bool(user) + [f"--memory={memory}"] * bool(memory)
         flags += [f"--env={variable}={value}" for variable, value in (env or {}).items()]
         flags += [f"--publish=127.0.0.1:{outer}:{inner}" for outer, inner in (ports or {}).items()]
