@@ -3,6 +3,7 @@
 
 use super::known::{print_note, registered};
 use super::progress::Progress;
+use super::reassignments::through_outage;
 use crate::failures::{ask_every_broker, format_error, join_failures};
 use crate::view::{Format, View, print_line, warn};
 use clap::Args;
@@ -234,8 +235,9 @@ impl Move {
         chosen: &[(&str, i32)],
     ) -> Result<(), String> {
         let mut progress = Progress::default();
+        let poll = async |cluster: &mut Cluster| describe_log_dirs(cluster, address).await;
         loop {
-            let dirs = describe_log_dirs(cluster, address).await?;
+            let dirs = through_outage(cluster, poll).await?;
             let to = self.find(&dirs, &self.to)?;
             let ours = |future| {
                 replicas_in(to, future).filter(|(topic, one)| {

@@ -10,7 +10,7 @@ use super::plan_dirs;
 use super::plan_file::{LogDirs, PartitionAssignment, Plan};
 use super::reassignments::{
     POLL_INTERVAL, alter, current_assignments, end_throttle, of_plan, ongoing, submit,
-    wait_for_reassignments, without,
+    through_outage, wait_for_reassignments, without,
 };
 use super::throttle;
 use crate::failures::join_failures;
@@ -166,8 +166,11 @@ async fn verify(
     let log_dirs = whole.map_or(&none, |plan| &plan.log_dirs);
     if wait {
         wait_for_reassignments(cluster, plan, async |_| {}).await?;
-        while plan_dirs::is_any_moving(cluster, log_dirs).await? {
+        let poll = async |cluster: &mut Cluster| plan_dirs::is_any_moving(cluster, log_dirs).await;
+        let mut is_moving = poll(cluster).await?;
+        while is_moving {
             timer::sleep(POLL_INTERVAL).await;
+            is_moving = through_outage(cluster, poll).await?;
         }
     }
     let moving = ongoing(cluster).await?;

@@ -245,8 +245,8 @@ pub(super) async fn through_outage<T>(
     mut poll: impl AsyncFnMut(&mut Cluster) -> Result<T, String>,
 ) -> Result<T, String> {
     let (deadline, mut result) = (clock::now() + OUTAGE_MAX, poll(cluster).await);
-    if result.is_err() {
-        print_note("a request has failed; retrying for up to 2 minutes");
+    if let Err(why) = &result {
+        print_note(&format!("retrying a failed request for up to 2 minutes: {why}"));
     }
     while result.is_err() && clock::now() < deadline {
         timer::sleep(Duration::from_secs(1)).await;

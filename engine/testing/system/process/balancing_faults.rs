@@ -283,3 +283,27 @@ fn move_to_a_dead_target_is_cancelled_if_its_source_has_no_room_for_a_second_rep
     assert!(remedy.finish(b"").status.success());
     assert_eq!(column(at, "cluster partitions t", "replicas"), [json!([1])]);
 }
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn wait_for_a_directory_move_retries_and_names_the_error_if_its_broker_exits() {
+    let home = temporary();
+    let [first, second] = ["a", "b"].map(|name| format!("{}/{name}", home.path().display()));
+    let mut broker =
+        small_broker(&["--weir.shards=1"]).log_dirs(format!("{first},{second}")).start();
+    let at = &broker.address.clone();
+    let id = &rows(at, "cluster directories")[0]["broker"];
+    text(at, "topic create t -p 1", "");
+    text(at, &format!("cluster move {id} {first} --topic t --wait"), "");
+    text(at, "produce t", &megabytes(10));
+    text(
+        at,
+        &format!("config set broker {id} replica.alter.log.dirs.io.max.bytes.per.second=1000"),
+        "",
+    );
+    let mut wait = Running::start(at, &format!("cluster move {id} {second} --topic t --wait"));
+    let mut lines = BufReader::new(wait.0.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.contains("0 of 1 partitions have moved")));
+    broker.kill();
+    assert!(lines.any(|line| line.contains("retrying") && line.contains(at)));
+}
