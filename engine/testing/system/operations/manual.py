@@ -5,35 +5,22 @@ import re
 import shlex
 import subprocess
 import sys
-import textwrap
 from pathlib import Path
 
-from nodes import TOP, WEIR
+from nodes import WEIR
+from pages import blocks
 
 DATA = "/var/lib/weir/data"
-
-
-def blocks(title, languages=("sh",)):
-    """The code blocks between the heading `title` and the next heading."""
-    pages = [TOP / "docs/getting-started.md", *(TOP / "docs/operations").glob("*.md")]
-    found, heading = [], None
-    for page in pages:
-        pattern = r"^#+ ([^\n]+)|^ *```(\w*)\n(.*?)^ *```"
-        for name, language, body in re.findall(pattern, page.read_text(), re.DOTALL | re.MULTILINE):
-            heading = name or heading
-            if heading == title and language in languages:
-                found.append(textwrap.dedent(body).replace("\\\n", ""))
-    assert found, f"the manual has no commands under the heading: {title}"
-    return found
+LOG_LINE = r"(?m)^\d{4}-.*"
 
 
 def follow(site, title, before_start=lambda node: None, wait=True):
-    """Runs each command of a cluster procedure once, as an operator would."""
+    """Runs each command of a procedure once, as an operator would, and checks its output."""
     for block in blocks(title, ("sh", "properties")):
-        if block.startswith("# server.properties"):
-            edit_files(site, block)
+        if block.text.startswith("# server.properties"):
+            edit_files(site, block.text)
         else:
-            run_block(site, block, before_start, wait)
+            block.check(run_block(site, block.text, before_start, wait))
 
 
 def machines(site, line):
@@ -52,7 +39,7 @@ def settings_in(block):
 def usual_settings(node):
     """The file of cluster setup, with the node's own number and name."""
     (block,) = blocks("Start three nodes", ["properties"])
-    settings = settings_in(block)
+    settings = settings_in(block.text)
     listeners = settings["listeners"].replace("weir-1", f"weir-{node.id}")
     return settings | {"node.id": str(node.id), "listeners": listeners}
 
@@ -70,23 +57,24 @@ def start_service(site, node, before_start):
 
 
 def follow_in_shell(site, title):
-    """Runs a page whose commands need a real shell, and returns the output of each block.
+    """Runs a section whose commands need a real shell, and checks their output.
 
     The site's directory stands for /etc/weir, and node 1 for the default address. Exported
     variables stay set, which is safe because each scenario has its own process.
     """
-    first, outputs = site.nodes[1], []
+    first = site.nodes[1]
     os.environ["WEIR_BOOTSTRAP_SERVER"] = first.address
+    os.environ["XDG_CONFIG_HOME"] = str(site.top)
     programs = {"weir": str(Path(WEIR).absolute()), "python3": sys.executable}
     prelude = "".join(f'{name}() {{ {shlex.quote(at)} "$@"; }}\n' for name, at in programs.items())
     for written in blocks(title):
-        assert "systemctl" not in written, "only `follow` can stop a node"
-        block = site.localize(written).replace("127.0.0.1:9092", first.address)
+        assert "systemctl" not in written.text, "only `follow` can stop a node"
+        block = site.localize(written.text).replace("127.0.0.1:9092", first.address)
         block = block.replace("/etc/weir", str(site.top)).replace("DNS:$host", "IP:127.0.0.1")
         if block == "weir serve\n":
-            first.standalone()
+            printed = re.sub(LOG_LINE, "", first.standalone().output())
         elif block.startswith("weir serve"):
-            run_block(site, block, lambda node: None, wait=False)
+            printed = run_block(site, block, lambda node: None, wait=False)
             for node in site.nodes.values():
                 if node.process:
                     node.ready()
@@ -97,8 +85,8 @@ def follow_in_shell(site, title):
                 line, cwd=site.top, check=False, capture_output=True, text=True, timeout=180
             )
             assert done.returncode == 0, f"{block}{done.stdout}{done.stderr}"
-            outputs.append(done.stdout)
-    return outputs
+            printed = done.stdout
+        written.check(printed.replace(first.address, "127.0.0.1:9092"))
 
 
 def start_three(site):
@@ -108,6 +96,8 @@ def start_three(site):
 
 
 def run_block(site, block, before_start, wait):
+    """Returns what the client commands of the block print."""
+    printed = ""
     for line in block.splitlines():
         words = shlex.split(site.localize(line), comments=True)
         if line.startswith("# Mount an empty disk"):
@@ -126,7 +116,8 @@ def run_block(site, block, before_start, wait):
                 run_on_machine(site, node, words[3:] if words[1] == "-u" else words[1:])
         elif words[0] != "export":
             assert words[0] == "weir", f"the test cannot run: {line}"
-            site.weir(*words[1:])
+            printed += site.weir(*words[1:])
+    return printed
 
 
 def run_systemctl(site, verb, nodes, before_start):

@@ -5,6 +5,7 @@ import shutil
 import subprocess
 from functools import partial
 
+import examples
 from dataset import Dataset, produce, settings_of
 from manual import follow, follow_in_shell, start_three
 from nodes import Node, free_port, until
@@ -32,27 +33,10 @@ def lose_a_disk(site, data, victim):
     data.check(site.servers())
 
 
-def getting_started(site):
-    """Also follows the pages on consumer lag and the command line, which continue this example."""
-    _, consumed, group, topic = follow_in_shell(site, "Getting started")
-    assert consumed == "hello\n", consumed
-    assert "billing orders Empty 0 0 3 3 0" in " ".join(group.split()), group
-    assert "3600000" in topic, topic
-    assert produce(site.servers(), "orders", [(0, None, b"unread")] * 500) == []
-    lag = " ".join(follow_in_shell(site, "Find the cause of rising consumer lag")[0].split())
-    assert "billing orders Empty 500 500 3 3 0" in lag, lag
-    assert "billing orders 0 1 501 500 " in lag, lag
-    follow_in_shell(site, "Produce records")
-    assert "alice:paid" in follow_in_shell(site, "Consume records")[0]
-    follow_in_shell(site, "JSON records")
-    follow_in_shell(site, "Check cluster health")
-
-
 def tls_and_scram(site):
     if not shutil.which("openssl"):
         return print("    skipped: the page on TLS and SCRAM needs openssl")
-    consumed = follow_in_shell(site, "Start three nodes with TLS and SCRAM")[-1]
-    assert consumed == "hello\n", consumed
+    follow_in_shell(site, "Start three nodes with TLS and SCRAM")
     # The page promises that the other procedures work with its start command.
     site.until_replicated()
     site.nodes[2].stop()
@@ -281,7 +265,6 @@ def promote_a_shadow(site):
 SCENARIOS = [
     lost_majority,
     a_full_disk_hands_over,
-    getting_started,
     tls_and_scram,
     one_to_three,
     add_and_drain,
@@ -297,6 +280,7 @@ SCENARIOS = [
     a_duplicate_node_id_can_be_corrected,
     a_lost_tail_is_reported,
     promote_a_shadow,
+    *examples.SCENARIOS,
 ]
 
 if __name__ == "__main__":
