@@ -61,7 +61,7 @@ fn run(verb: Verb) -> Done {
         Verb::Tidy => tidy::run(),
         Verb::Compat { suite: None, .. } => clients::run(),
         Verb::Compat { suite: Some(suite), only } => suites::run(&suite, &only),
-        Verb::Procedures { only } => operations::procedures(&only),
+        Verb::Procedures { only, client } => operations::procedures(&only, client.as_deref()),
         Verb::Configurations { only, kafka } => operations::configurations(&only, kafka),
         Verb::Balancing { only, kafka } => operations::balancing(&only, kafka),
         Verb::Alerts { only } => compat::alerts::run(&only),

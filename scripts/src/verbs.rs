@@ -81,11 +81,14 @@ pub(crate) enum Verb {
         #[arg(default_value = "")]
         only: String,
     },
-    /// Run the procedures of docs/operations on real processes, each followed by the loss of a disk
+    /// Run the examples of the README and the manual, and each cluster procedure followed by the loss of a disk
     Procedures {
         /// Only the scenarios whose names contain this
         #[arg(default_value = "")]
         only: String,
+        /// Run the program of docs/clients.md in this language instead
+        #[arg(long, value_parser = ["java", "go"], conflicts_with = "only")]
+        client: Option<String>,
     },
     /// Start Weir from configuration files in the forms that real deployments use
     Configurations {

@@ -103,6 +103,7 @@ impl Part {
                 Xtask(&["compat", "quorum"], JAVA),
                 Xtask(&["compat", "shadow"], JAVA),
                 Xtask(&["compat", "java-tools"], JAVA),
+                Xtask(&["procedures", "--client", "java"], JAVA),
             ],
             Self::Suites => vec![
                 Xtask(&["compat", "librdkafka"], &["make"]),
@@ -112,6 +113,7 @@ impl Part {
                 Xtask(&["compat", "rdkafka"], &["make"]),
                 Xtask(&["compat", "rskafka"], &[]),
                 Xtask(&["compat", "kgo"], &["go"]),
+                Xtask(&["procedures", "--client", "go"], &["go"]),
                 Xtask(&["compat", "streams-smoke"], JAVA),
                 Xtask(&["compat", "log-compaction-tester"], JAVA),
                 Xtask(&["compat", "connect"], JAVA),

@@ -4,8 +4,11 @@ use crate::bench::regressions;
 use crate::check::mutants;
 use crate::check::structure;
 use crate::check::{documents, failed_seeds, shared_build, vocabulary};
-use crate::support::steps::{Done, rust_files, top};
+use crate::support::steps::{Done, read, rust_files, top};
 use std::fs;
+
+/// The page that links to every other page of the manual.
+const INDEX: &str = "docs/README.md";
 
 /// The crates that each crate may depend on. Change docs/internals/architecture.md with this table.
 const MAY_USE: &[(&str, &[&str])] = &[
@@ -222,9 +225,14 @@ fn is_product_source(name: &str) -> bool {
 
 fn complaints_of_pages() -> Result<Vec<String>, String> {
     let (sources, mut complaints) = (rust_files(&top()), Vec::new());
+    let index = read(&top().join(INDEX))?;
     for path in documents::pages() {
         let name = path.strip_prefix(top()).unwrap_or(&path).display().to_string();
         let page = fs::read_to_string(&path).map_err(|error| format!("{name}: {error}"))?;
+        let link = name.strip_prefix("docs/").map(|target| format!("]({target})"));
+        if name != INDEX && link.is_some_and(|link| !index.contains(&link)) {
+            complaints.push(format!("{name}: list this page in {INDEX}"));
+        }
         let mut missing = documents::broken_links(&path, &page);
         missing.extend(documents::missing_sources(&page, &sources));
         complaints.extend(missing.iter().map(|target| format!("{name}: {target} does not exist")));

@@ -1,10 +1,11 @@
 //! `cargo xtask procedures`, `configurations`, `balancing` and `releases`: operational tests on real
 //! processes.
 
+use crate::compat::suite_sources;
 use crate::support::kafka;
 use crate::support::steps::{self, Done, top};
 use crate::tools::python;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The commit of every release, oldest first.
 pub(crate) const RELEASES: [&str; 4] = ["7b6f476", "919a7f9", "e4b4a877", "d3aeaa57"];
@@ -14,11 +15,17 @@ pub(crate) const LAST_RELEASE: &str = RELEASES[RELEASES.len() - 1];
 pub(crate) const RELEASES_WITH_CHART: &[&str] = RELEASES.split_at(2).1;
 const PROGRAMS: [&str; 2] = ["weir", "loadgen"];
 
-/// Tests the operating procedures of `docs/operations` on real processes. Only the scenarios whose
-/// names contain `only` run.
-pub(crate) fn procedures(only: &str) -> Done {
-    steps::build_programs(&["weir"])?;
-    run_script("procedures.py", only, &[])
+/// Follows the README and the manual on real processes. Only the scenarios whose names contain
+/// `only` run. With `client`, only the program of `docs/clients.md` in that language runs.
+pub(crate) fn procedures(only: &str, client: Option<&str>) -> Done {
+    let Some(language) = client else { return run_with_programs("procedures.py", only, false) };
+    steps::build_programs(&PROGRAMS)?;
+    run_script("examples.py", language, &[("CLIENT_LIBRARY", &client_library(language)?)])
+}
+
+/// The directory of Kafka's jars for `java`, and otherwise that of a Go module with franz-go.
+pub(crate) fn client_library(language: &str) -> Result<PathBuf, String> {
+    if language == "java" { kafka::libs_of(kafka::NEWEST) } else { suite_sources::of("kgo") }
 }
 
 /// Runs the configuration tests whose names contain `only`, optionally also on Apache Kafka.

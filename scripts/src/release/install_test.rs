@@ -11,8 +11,10 @@ use std::path::Path;
 use std::process::Stdio;
 use testkit::Command;
 
-/// The README's command, with a shorter measurement.
-const MAIN_JOB: &str = "--rate 100000 --partitions 12 --duration 10s --quiet --output result";
+/// The start of the README's main job, which loadgen's flags follow.
+const CARGO_RUN: &str = "cargo run --release -p loadgen -- ";
+/// The flags that shorten the main job for each installation.
+const SHORTER: &str = "--duration 10s --quiet --output result";
 /// The prefix into which `install_from_git` installs.
 const FROM_GIT: &str = "target/compat/install-from-git";
 
@@ -33,6 +35,7 @@ fn install_and_run(home: &Path) -> Done {
     }
     deb_test::test_built(Path::new(&archive), &unpacked.join("bin"), "")?;
     let commit = steps::output("git", &["rev-parse", "HEAD"])?;
+    steps::run("sh", &["-c", &main_job()?])?;
     install_from_the_clone(&installed)?;
     install_from_git()?;
     for prefix in [unpacked, installed, top().join(FROM_GIT)] {
@@ -54,16 +57,31 @@ fn install_and_run(home: &Path) -> Done {
     Ok(())
 }
 
-/// The manual's install command, without its comment.
-fn documented_command() -> Result<String, String> {
-    let page = steps::read(&top().join("docs/operations/install.md"))?;
-    let line = page.lines().find(|line| line.starts_with("cargo install "));
-    let line = line.ok_or("install.md has no line that starts with `cargo install`")?;
-    Ok(line.split(" #").next().unwrap_or(line).trim().to_owned())
+/// The lines of a page that begin with `start`, without their comments. There is at least one.
+fn documented_commands(page: &str, start: &str) -> Result<Vec<String>, String> {
+    let text = steps::read(&top().join(page))?;
+    let lines = text.lines().filter(|line| line.starts_with(start));
+    let commands: Vec<String> =
+        lines.map(|line| line.split(" #").next().unwrap_or(line).trim().to_owned()).collect();
+    if commands.is_empty() {
+        return Err(format!("{page} has no line that starts with `{start}`"));
+    }
+    Ok(commands)
 }
 
+fn main_job() -> Result<String, String> {
+    Ok(documented_commands("README.md", CARGO_RUN)?.remove(0))
+}
+
+/// Runs the README's install commands, and then the manual's, which cover both programs.
 fn install_from_the_clone(prefix: &Path) -> Done {
-    steps::run_with_env("sh", &["-c", &documented_command()?], &[("CARGO_INSTALL_ROOT", prefix)])
+    let install = |page, start| {
+        let commands = documented_commands(page, start)?.join(" && ");
+        steps::run_with_env("sh", &["-c", &commands], &[("CARGO_INSTALL_ROOT", prefix)])
+    };
+    install("README.md", "cargo install ")?;
+    steps::run(&text(&prefix.join("bin/weir")), &["--version"])?;
+    install("docs/operations/install.md", "cargo install --locked --path ")
 }
 
 /// Installs HEAD with `cargo install --git`, which does not work offline.
@@ -80,7 +98,8 @@ pub(crate) fn install_from_git() -> Done {
 fn run_main_job(prefix: &Path, denies_io_uring: bool) -> Done {
     let _ = std::fs::remove_dir_all(prefix.join("result"));
     let mut loadgen = Command::new(prefix.join("bin/loadgen"));
-    loadgen.args(MAIN_JOB.split(' ')).current_dir(prefix).stdout(Stdio::null());
+    let flags = format!("{} {SHORTER}", main_job()?.trim_start_matches(CARGO_RUN));
+    loadgen.args(flags.split_whitespace()).current_dir(prefix).stdout(Stdio::null());
     let mut child = match denies_io_uring {
         true => seccomp::spawn_without_io_uring(&mut loadgen)?,
         false => loadgen.spawn().map_err(|error| format!("loadgen: {error}"))?,

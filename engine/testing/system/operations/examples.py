@@ -113,6 +113,8 @@ def go_client(site):
     for name in ["go.mod", "go.sum"]:
         shutil.copy(Path(os.environ["CLIENT_LIBRARY"]) / name, site.top)
     os.environ["GOPROXY"] = "off"
+    # A cold build can outlast the time limit of the page's command.
+    subprocess.run(["go", "build", "github.com/twmb/franz-go/pkg/kgo"], cwd=site.top, check=True)
     run_client(site, "Go")
 
 
@@ -126,4 +128,4 @@ SCENARIOS = [
 ]
 
 if __name__ == "__main__":
-    main({"java": java_client, "go": go_client})
+    main({"java": java_client, "go": go_client}, limit="900")
