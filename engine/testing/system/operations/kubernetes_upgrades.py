@@ -1,5 +1,6 @@
 """Upgrades running clusters: from the released charts and programs, and with many new values."""
 
+from helm_chart import CHART
 from kubernetes_load import Load
 from kubernetes_release import PASSWORDS, SECURE, tls_secret
 from nodes import TOP
@@ -39,7 +40,7 @@ def upgrade_from(release, commit, version, values):
         assert release.settle() == cluster_id
         release.upgrade({"image": {"repository": "weir", "tag": ""}}, "--wait")
         assert release.settle() == cluster_id
-        assert ("ConfigMap", "weir") not in release.objects()
+        assert release.get("configmap/weir")["data"] != files
         release.check("helm", "rollback", "weir", "1", "--wait")
         assert release.settle() == cluster_id
     assert claims(release) == volumes
@@ -53,6 +54,52 @@ def release_d3aeaa57_upgrades_and_rolls_back(release):
     external = {"enabled": True, "type": "NodePort", "firstNodePort": 31200}
     values = RACKS | {"balancer": {"enabled": True}, "external": external}
     upgrade_from(release, "d3aeaa57", "0.2.0", values)
+
+
+def pod_of_d3aeaa57_restarts_after_a_sync_that_prunes(release):
+    """Argo CD applies the output of `helm template` in this way."""
+    image = {"repository": "weir-d3aeaa57", "tag": "0.2.0"}
+    base = {"replicas": 1, "image": image, "updateStrategy": "OnDelete"}
+
+    def sync(chart, values):
+        done = release.helm("template", base | values, "-f", "small.json", chart=chart)
+        prune = ["--prune", "--selector=app.kubernetes.io/instance=weir"]
+        prune += ["--prune-allowlist=core/v1/ConfigMap"]
+        release.kubectl("apply", "--validate=false", *prune, "-f", "-", input=done.stdout)
+
+    def wait_for_files():
+        script = release.get("configmap/weir")["data"]["start.sh"]
+        # A change of the pod makes the kubelet refresh its volumes at once.
+        release.kubectl("annotate", "--overwrite", "pod/weir-0", f"script={len(script)}")
+        read = ["exec", "weir-0", "--", "cat", "/etc/weir/config/start.sh"]
+        release.until("the pod has the new files", lambda: release.kubectl(*read) == script)
+
+    sync(released_chart(release.prepare(), "d3aeaa57"), SECURE)
+    cluster_id = release.settle()
+    sync(CHART, {})
+    wait_for_files()
+    start = release.run("kubectl", "exec", "weir-0", "--", "sh", "/etc/weir/config/start.sh")
+    assert start.returncode == 2 and "the new values lack it" in start.stderr, start.stderr
+    sync(CHART, SECURE)
+    wait_for_files()
+    release.kill_container("weir-0")
+    release.kubectl("delete", "pod/weir-0")
+    assert release.settle() == cluster_id
+
+
+def narrow_role_of_d3aeaa57_upgrades_with_the_documented_permissions(release):
+    image = {"repository": "weir-d3aeaa57", "tag": "0.2.0"}
+    values = {"replicas": 1, "image": image, "serviceAccount": {"name": "brokers"}}
+    kinds, user = "statefulsets,services,configmaps,secrets,pdb", "--kube-as-user=deployer"
+    release.prepare().apply("ServiceAccount", "brokers")
+    release.kubectl("create", "role", "chart", "--verb=*", f"--resource={kinds}")
+    release.kubectl("create", "rolebinding", "chart", "--role=chart", "--user=deployer")
+    chart = released_chart(release, "d3aeaa57")
+    cluster_id = release.install(values, chart).settle()
+    release.check("helm", "upgrade", "weir", chart, "--reuse-values", user)
+    assert "forbidden" in release.refusal({}, "--reuse-values", user)
+    release.follow("Permissions of Helm's user", TOP / "docs/operations/upgrading.md")
+    assert release.upgrade({}, user).settle() == cluster_id
 
 
 def store_keys_of_e4b4a877_move_into_a_secret(release):
@@ -87,7 +134,7 @@ def accepted_values_roll_out_and_back(release):
         values = {"rack": {"enabled": False}, "serviceAccount": {"create": False}}
         assert release.upgrade(values).settle() == cluster_id
         kinds = {kind for kind, _ in release.upgrade({}).objects()}
-        assert kinds == {"StatefulSet", "Service", "PodDisruptionBudget"}
+        assert kinds == {"StatefulSet", "Service", "PodDisruptionBudget", "ConfigMap"}
 
 
 def update_is_refused_while_another_pod_is_down(release):
@@ -145,6 +192,8 @@ SCENARIOS = [
     credentials_change_only_in_steps_that_the_nodes_survive,
     release_e4b4a877_upgrades_and_rolls_back,
     release_d3aeaa57_upgrades_and_rolls_back,
+    pod_of_d3aeaa57_restarts_after_a_sync_that_prunes,
+    narrow_role_of_d3aeaa57_upgrades_with_the_documented_permissions,
     accepted_values_roll_out_and_back,
     update_is_refused_while_another_pod_is_down,
     store_keys_of_e4b4a877_move_into_a_secret,
