@@ -26,6 +26,8 @@ const OTHERS: [(&str, &str, &str); 3] = [
     ("org.hamcrest", "hamcrest", "3.0"),
     ("org.slf4j", "slf4j-simple", "1.7.36"),
 ];
+/// The program that produces the input of the Streams smoke test and verifies its output.
+const SMOKE_DRIVER: &str = "engine/testing/system/compat/StreamsSmokeDriver.java";
 const PARTITIONS: &str = "5";
 /// The topics that the Streams smoke test reads and writes.
 const TOPICS: [&str; 15] = [
@@ -55,8 +57,8 @@ pub(crate) struct Jvm {
 }
 
 impl Jvm {
-    /// Starts the class `main` on the class path `classes`. Its output goes to `<name>.log` in
-    /// `work`.
+    /// Starts `main`, a class or a source file, on the class path `classes`. Its output goes to
+    /// `<name>.log` in `work`.
     pub(crate) fn start(
         work: &Path,
         name: &str,
@@ -196,20 +198,22 @@ pub(crate) fn streams_smoke(
                 return Err(format!("topic {topic} cannot be made"));
             }
         }
-        let start = |who: &str, what: &str| {
+        let classes = classes(kafka::NEWEST)?;
+        let start = |who: &str| {
             let main = "org.apache.kafka.streams.tests.StreamsSmokeTest";
             let properties = streams_properties(&work, who, &broker.address, protocol)?;
-            Jvm::start(&work, who, &classes(kafka::NEWEST)?, main, &[&properties, what])
+            Jvm::start(&work, who, &classes, main, &[&properties, "process"])
         };
-        let first = start("first", "process")?;
+        let first = start("first")?;
         sleep(Duration::from_secs(10));
-        let mut second = start("second", "process")?;
-        let mut driver = start("driver", "run")?;
+        let mut second = start("second")?;
+        let source = top().join(SMOKE_DRIVER).display().to_string();
+        let mut driver = Jvm::start(&work, "driver", &classes, &source, &[&broker.address])?;
         sleep(Duration::from_secs(30));
         if name.contains("client") {
             drop(second);
             sleep(Duration::from_secs(10));
-            second = start("third", "process")?;
+            second = start("third")?;
         } else {
             weir::crash(&mut broker, 5, Duration::from_secs(14))?;
         }
