@@ -443,6 +443,11 @@ impl TransactionCoordinator {
         if !is_retry {
             transaction.check(producer)?;
         }
+        // Without `last_epoch`, the abort came from a timeout or a new producer. Kafka Streams
+        // recovers from being fenced, but stops on Kafka 4.4's `InvalidTxnState` (KAFKA-20785).
+        if is_retry && commit && !matching && transaction.last_epoch.is_none() {
+            return Err(ErrorCode::ProducerFenced);
+        }
         let invalid = Err(ErrorCode::InvalidTxnState);
         match state {
             TransactionState::Ongoing => {

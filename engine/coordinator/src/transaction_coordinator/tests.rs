@@ -212,6 +212,8 @@ fn transaction_v2_bumps_the_epoch_with_each_transaction() {
     // An abort without an open transaction is allowed, and bumps the epoch.
     assert_eq!(harness.end(at(first, 1), false, ClientVersion::V2), Ok(at(first, 2)));
     assert!(harness.complete().partitions.is_empty());
+    // A commit after the producer's own abort is the client's mistake, and does not mean fencing.
+    assert_eq!(harness.end(at(first, 1), true, ClientVersion::V2), invalid);
     harness.add(at(first, 2)).unwrap();
     // Once another transaction has started, the old epoch no longer counts as a retry.
     assert_eq!(harness.end(at(first, 1), true, ClientVersion::V2), Err(ErrorCode::ProducerFenced));
@@ -312,10 +314,11 @@ fn timed_out_transaction_is_aborted_and_its_producer_fenced() {
     assert_eq!(harness.coordinator.next_deadline(), None);
     let fenced = Err(ErrorCode::ProducerFenced);
     assert_eq!(harness.end(producer, true, ClientVersion::V1), fenced);
-    let invalid = Err(ErrorCode::InvalidTxnState);
-    assert_eq!(harness.end(producer, true, ClientVersion::V2), invalid);
+    assert_eq!(harness.end(producer, true, ClientVersion::V2), fenced);
     assert_eq!(harness.complete().marker.producer, at(producer, 1));
-    assert_eq!(harness.end(producer, true, ClientVersion::V2), invalid);
+    assert_eq!(harness.end(producer, true, ClientVersion::V2), fenced);
+    harness.restart();
+    assert_eq!(harness.end(producer, true, ClientVersion::V2), fenced);
     assert_eq!(harness.end(producer, false, ClientVersion::V1), fenced);
     // A version 2 abort succeeds, as if it were a retry of the abort that the timeout caused.
     assert_eq!(harness.end(producer, false, ClientVersion::V2), Ok(at(producer, 1)));
