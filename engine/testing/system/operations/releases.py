@@ -14,6 +14,7 @@ from manual import follow, start_three
 from nodes import TOP, WEIR, free_port, until
 from procedures import lose_a_disk
 from released_buckets import bucket_of
+from released_registry import registry_beside_a_proxy
 from rollback import rollback
 from runner import main
 
@@ -182,6 +183,9 @@ SCENARIOS[f"weir_cluster_lines_of_{WITH_HANDOVERS}"] = partial(
     released_inputs.weir_cluster_lines, RELEASES / WITH_HANDOVERS
 )
 SCENARIOS[f"mixed_agents_of_{WITH_BALANCER}"] = partial(mixed_agents, WITH_BALANCER)
+SCENARIOS[f"registry_beside_a_proxy_of_{WITH_BALANCER}"] = partial(
+    registry_beside_a_proxy, RELEASES / WITH_BALANCER
+)
 for commit in (WITH_HANDOVERS, WITH_BALANCER):
     SCENARIOS[f"bucket_of_{commit}"] = partial(bucket_of, RELEASES / commit)
 for commit in (FIRST, WITH_CLUSTERS, WITH_HANDOVERS, WITH_BALANCER):
