@@ -39,6 +39,10 @@ const NOT_FOR_CONSUMERS: [(&str, &str); 6] = [
 /// These librdkafka tests assume that no response arrives before the sending call returns.
 const RACY_TESTS: [&str; 2] = ["0097_ssl_verify", "0115_producer_auth"];
 const RACY_ATTEMPTS: usize = 6;
+/// This librdkafka test allows the broker 5 ms for a Produce request with `acks=all`, which assumes
+/// that it does not wait for an fsync. Apache Kafka fails it too with `flush.messages=1` on a busy
+/// machine, so it runs on a broker with Kafka's default durability.
+const LATENCY_TEST: &str = "0055_producer_latency";
 const REVOKES_ALL: &str = "expects that all partitions are revoked when one topic changes";
 const SKIPS_ITSELF: &str = "skips itself with this protocol";
 
@@ -125,8 +129,12 @@ impl Expected {
             expected
                 .passing
                 .retain(|name| !expected.secured.keys().any(|test| name.starts_with(test)));
-            expected.passing.retain(|name| !expected.left_out.contains_key(name));
         }
+        if list_of(suite) == "librdkafka" && std::env::var_os("CI").is_some() {
+            let why = "skips itself in CI, where latency is not reliable";
+            expected.left_out.insert(LATENCY_TEST.to_owned(), why.to_owned());
+        }
+        expected.passing.retain(|name| !expected.left_out.contains_key(name));
         Ok(expected)
     }
 
@@ -280,8 +288,9 @@ fn librdkafka(
         "--num.partitions 4 --weir.clamp.replication.factor true --log.cleaner.backoff.ms 500";
     let flags: Vec<&str> = flags.split(' ').collect();
     let broker = weir::start_on(data, &flags)?;
-    let strict = [&flags[..], &["--auto.create.topics.enable", "false"]].concat();
-    let strict = weir::start_on(&data.join("strict"), &strict)?;
+    let start_with = |dir, flag| weir::start_on(&data.join(dir), &[&flags[..], &[flag]].concat());
+    let strict = start_with("strict", "--auto.create.topics.enable=false")?;
+    let without_fsync = start_with("without-fsync", "--weir.durability=os")?;
     let mut results = BTreeMap::new();
     for name in expected.attempts(only) {
         if results.get(name) == Some(&true) {
@@ -290,6 +299,7 @@ fn librdkafka(
         let start = Instant::now();
         let with = expected.with.get(name).map_or("-L", String::as_str);
         let broker = if with.contains("noautocreate") { &strict } else { &broker };
+        let broker = if name == LATENCY_TEST { &without_fsync } else { broker };
         let mut runner = Command::new("timeout");
         librdkafka_client::configure(&mut runner, home, &broker.address, "")?;
         let start_cluster =
@@ -318,8 +328,7 @@ fn librdkafka(
         cluster.map_or(Ok(()), SecuredCluster::stop)?;
         results.insert(name.clone(), passed);
     }
-    weir::stop(strict)?;
-    weir::stop(broker)?;
+    [without_fsync, strict, broker].into_iter().try_for_each(weir::stop)?;
     Ok(results)
 }
 
