@@ -70,6 +70,7 @@ impl Plan {
 
 pub(crate) fn run(rounds: usize, is_trial: bool) -> Done {
     let plan = if is_trial { &TRIAL } else { &FULL };
+    println!("| Figure | Value |\n|---|---|");
     separate_runs(plan, rounds.max(1))?;
     alternating_phases(plan)?;
     tenants(plan, rounds.clamp(1, plan.tenant_rounds))
@@ -129,7 +130,8 @@ fn separate_runs(plan: &Plan, rounds: usize) -> Done {
         println!("  round {}: {:.3}, {:.3}", round + 1, costs[0][round], costs[1][round]);
     }
     let [without, with] = costs.map(|costs| Spread::of(&costs));
-    println!("median: {without}, {with}, ratio {:.3}", with.median / without.median);
+    println!("| Broker CPU without quotas, s per million records | {without} |");
+    println!("| The same with three quotas | {with} |");
     Ok(())
 }
 
@@ -190,8 +192,8 @@ fn alternating_phases(plan: &Plan) -> Done {
     require_load()?;
     let [low, high] = median_interval(&ratios);
     println!(
-        "broker CPU per record with quotas over without, in {} cycles on one broker: median {:.3}, \
-         95% interval {low:.3} to {high:.3}",
+        "| CPU with quotas over CPU without, in {} cycles on one broker | {:.2} (95% interval \
+         {low:.2} to {high:.2}) |",
         ratios.len(),
         Spread::of(&ratios).median
     );
@@ -238,16 +240,9 @@ fn tenants(plan: &Plan, rounds: usize) -> Done {
             println!("  round {}, {name}: {produce:.3}, {end_to_end:.3}; {mb_per_s:.1}", round + 1);
         }
     }
-    for (column, latency) in ["produce", "end-to-end"].into_iter().enumerate() {
-        let spread = |rows: &Vec<[f64; 3]>| {
-            Spread::of(&rows.iter().map(|row| row[column]).collect::<Vec<_>>())
-        };
-        let p99 = found.each_ref().map(spread);
-        for ((_, name), own) in NEIGHBOURS.into_iter().zip(p99) {
-            let ratio = own.median / p99[0].median;
-
-            println!("median {latency} p99 {name}: {own}, ratio {ratio:.2}");
-        }
+    for ((_, name), rounds) in NEIGHBOURS.into_iter().zip(found) {
+        let p99 = Spread::of(&rounds.iter().map(|round| round[1]).collect::<Vec<_>>());
+        println!("| End-to-end p99 of a quiet tenant {name}, ms | {p99} |");
     }
     Ok(())
 }

@@ -89,17 +89,18 @@ pub(crate) fn run(rounds: usize, is_trial: bool) -> Done {
     let (plan, rounds) = if is_trial { (&TRIAL, 1) } else { (&FULL, rounds.clamp(1, ROUNDS_MAX)) };
     let store = Store::start()?;
     println!("the store adds {} ms to every request", LATENCY.as_millis());
+    println!("| Figure | Value |\n|---|---|");
     upload_cost(plan, &store, rounds)?;
     let cache = format!("--weir.remote.cache.bytes={}", plan.cache_bytes);
     let broker = start_tiered(&store, &[&FREQUENT_CHECKS[..], &[&cache]].concat())?;
     let cold_end = cold_consumer(plan, &store, &broker)?;
-    tail_readers(plan, &broker, cold_end, rounds)?;
+    tail_readers(plan, &broker, cold_end, rounds, "at full speed")?;
     many_cold_readers(plan, &broker, cold_end)?;
     let limit =
         format!("remote.log.manager.fetch.max.bytes.per.second={}", plan.limited_bytes_per_s);
-    println!("with {limit}:");
     admin(&broker.address, &format!("config set cluster {limit}"))?;
-    tail_readers(plan, &broker, cold_end, rounds)?;
+    let speed = format!("limited to {} MB/s", plan.limited_bytes_per_s / 1_000_000);
+    tail_readers(plan, &broker, cold_end, rounds, &speed)?;
     drop(broker);
     small_objects(plan, &store)?;
     replaced_broker(plan, &store)
@@ -128,7 +129,7 @@ fn small_objects(plan: &Plan, store: &Store) -> Done {
     };
     read().map_err(|error| format!("the reader of small objects failed: {error}"))?;
     let per_s = figure(objects as f64 / started.elapsed().as_secs_f64());
-    println!("one consumer read {objects} small objects at {per_s} a second");
+    println!("| One consumer of {objects} small objects, objects/s | {per_s} |");
     Ok(())
 }
 
@@ -158,10 +159,10 @@ fn upload_cost(plan: &Plan, store: &Store, rounds: usize) -> Done {
     }
     store.set_ignores_crc32c(false);
     let [without, crc32c, md5] = costs.map(|costs| Spread::of(&costs));
-    println!("median without uploads: {without}");
+    println!("| Broker CPU without uploads, s per GB | {without} |");
     for (name, with) in [("CRC-32C", crc32c), ("MD5", md5)] {
         let ratio = with.median / without.median;
-        println!("median with {name}: {with}, ratio {ratio:.2}");
+        println!("| The same with uploads that use {name} | {with}, or {ratio:.1} times |");
     }
     Ok(())
 }
@@ -193,13 +194,12 @@ fn cold_consumer(plan: &Plan, store: &Store, broker: &Broker) -> Result<i64, Str
         }
     }
     let megabytes = figure(number(&result, "/cold_reads/bytes")? / 1e6);
-    println!("one cold consumer read {megabytes} MB at {} MB/s", figure(cold / 1e6));
+    println!("| One cold consumer of {megabytes} MB, MB/s | {} |", figure(cold / 1e6));
     for connections in [4, 10] {
         let parallel = store.download(connections, 8 * MIB as usize)?;
         println!(
-            "  {connections} parallel GETs of 8 MiB: {} MB/s, ratio {:.2}",
-            figure(parallel / 1e6),
-            cold / parallel
+            "| {connections} parallel GETs of 8 MiB without a broker, MB/s | {} |",
+            figure(parallel / 1e6)
         );
     }
     Ok(number(&result, "/cold_reads/records")? as i64)
@@ -234,7 +234,7 @@ fn beside_cold_readers<T>(
     })
 }
 
-fn tail_readers(plan: &Plan, broker: &Broker, cold_end: i64, rounds: usize) -> Done {
+fn tail_readers(plan: &Plan, broker: &Broker, cold_end: i64, rounds: usize, speed: &str) -> Done {
     let (rate, run_s) = (plan.tail_records_per_s, plan.run_s - 1);
     let load = format!("--rate {rate} --partitions 4 --warmup 1s --duration {run_s}s");
     println!("end-to-end p99 (ms) of tail readers, alone and beside a cold consumer; {load}");
@@ -255,8 +255,9 @@ fn tail_readers(plan: &Plan, broker: &Broker, cold_end: i64, rounds: usize) -> D
         println!("  round {}: {alone:.2}, {beside:.2} at {cold} MB/s from the store", round + 1);
     }
     let [alone, beside] = p99.map(|p99| Spread::of(&p99));
-    let ratio = beside.median / alone.median;
-    println!("median: {alone}, {beside}, ratio {ratio:.2}");
+    println!(
+        "| End-to-end p99 of tail readers, alone and beside a cold consumer {speed}, ms | {alone} and {beside} |"
+    );
     Ok(())
 }
 
@@ -276,8 +277,9 @@ fn many_cold_readers(plan: &Plan, broker: &Broker, cold_end: i64) -> Done {
         beside_cold_readers(broker, (plan.cold_readers, cold_end), sample)?;
     let mib = |bytes: f64| figure(bytes / MIB as f64);
     println!(
-        "{} cold readers read {} MiB in {} s, and {} of them read nothing\n  cache: {} MiB before, \
-         at most {} MiB (the limit is {} MiB)\n  resident memory: {} MiB before, at most {} MiB",
+        "| {} cold readers | {} MiB in {} s; {} readers received nothing |\n\
+         | The cache during their reads, MiB | {} before and at most {}, with a limit of {} |\n\
+         | Resident memory during their reads, MiB | {} before and at most {} |",
         plan.cold_readers,
         mib(bytes.iter().sum::<usize>() as f64),
         2 * plan.run_s,
@@ -326,8 +328,8 @@ fn replaced_broker(plan: &Plan, store: &Store) -> Done {
     let [copied, history, retention] =
         [size()?, history, retention as f64].map(|bytes| figure(bytes / MIB as f64));
     println!(
-        "a replaced broker copied {copied} MiB of a history of {history} MiB with a local retention \
-         of {retention} MiB"
+        "| Data that a replaced broker replicates, with a local retention of {retention} MiB | \
+         {copied} of {history} MiB |"
     );
     drop(three);
     empty_home().map(drop)
