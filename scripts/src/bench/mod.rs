@@ -12,6 +12,7 @@ pub(crate) mod quotas;
 pub(crate) mod regressions;
 pub(crate) mod restart;
 pub(crate) mod results;
+pub(crate) mod saturation;
 pub(crate) mod scale;
 pub(crate) mod scenarios;
 pub(crate) mod sink;
