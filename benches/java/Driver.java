@@ -1,4 +1,4 @@
-// Drives a broker with Kafka's Java client for `cargo xtask bench kafka` and `bench replicas`.
+// Drives a broker with Kafka's Java client for the comparisons of `cargo xtask bench`.
 //
 // One JVM serves every window, so that the client's code is compiled only once. Each line of
 // standard input is a command with tab-separated KEY=VALUE fields. The driver prints `start` and
@@ -19,6 +19,7 @@ import java.util.concurrent.FutureTask;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
+import java.util.stream.LongStream;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.Callback;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -52,8 +53,12 @@ public final class Driver {
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             try {
                 Driver driver = new Driver(line);
-                boolean reads = driver.text("command").equals("read");
-                System.out.println("done " + (reads ? driver.read() : driver.produceAndConsume()));
+                String results = switch (driver.text("command")) {
+                    case "read" -> driver.read();
+                    case "wait" -> driver.waitForEach();
+                    default -> driver.produceAndConsume();
+                };
+                System.out.println("done " + results);
             } catch (Exception error) {
                 error.printStackTrace();
                 System.out.println("failed " + error.toString().replace('\n', ' '));
@@ -88,7 +93,11 @@ public final class Driver {
             settings.put(key, text(key));
         }
         settings.put("acks", text("acks"));
-        settings.put("enable.idempotence", "false");
+        if (command.containsKey("transaction.records")) {
+            settings.put("transactional.id", text("topic"));
+        } else {
+            settings.put("enable.idempotence", "false");
+        }
         return new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer());
     }
 
@@ -132,6 +141,54 @@ public final class Driver {
             throw new IllegalStateException("the consumer did not receive every record");
         }
         return count > 0 ? now : lastRecord;
+    }
+
+    /** Produces in a closed loop, in which each step waits for one record or one transaction. */
+    private String waitForEach() throws Exception {
+        byte[] value = new byte[(int) number("record.bytes")];
+        new Random(1).nextBytes(value);
+        var record = new ProducerRecord<byte[], byte[]>(text("topic"), value);
+        try (var producer = producer()) {
+            if (command.containsKey("transaction.records")) {
+                producer.initTransactions();
+            }
+            long leadInEnd = System.nanoTime() + number("lead.in.ms") * 1_000_000;
+            while (System.nanoTime() < leadInEnd) {
+                sendAndWait(producer, record);
+            }
+            System.out.println("start");
+            LongStream.Builder waits = LongStream.builder();
+            long start = System.nanoTime();
+            long stop = start + number("duration.ms") * 1_000_000;
+            long now = start;
+            long records = 0;
+            while (now < stop) {
+                long before = now;
+                records += sendAndWait(producer, record);
+                now = System.nanoTime();
+                waits.add(now - before);
+            }
+            System.out.println("stop");
+            long[] sorted = waits.build().sorted().toArray();
+            return "acknowledged=" + records + " seconds=" + (now - start) / 1e9
+                    + " p50_ms=" + percentileMs(sorted, 50) + " p99_ms=" + percentileMs(sorted, 99);
+        }
+    }
+
+    /** Returns the number of records that were acknowledged or committed. */
+    private long sendAndWait(KafkaProducer<byte[], byte[]> producer, ProducerRecord<byte[], byte[]> record)
+            throws Exception {
+        if (!command.containsKey("transaction.records")) {
+            producer.send(record).get();
+            return 1;
+        }
+        long records = number("transaction.records");
+        producer.beginTransaction();
+        for (long sent = 0; sent < records; sent++) {
+            producer.send(record);
+        }
+        producer.commitTransaction();
+        return records;
     }
 
     /** Produces on a fixed schedule, and measures latency from each record's scheduled time. */

@@ -1,10 +1,11 @@
 //! Lists the tools that each xtask subcommand installs before it enters a network namespace that
 //! has only loopback.
 
+use crate::bench::comparison::suites::Suite;
 use crate::bench::profile;
 use crate::bench::regressions::instructions::install_valgrind;
 use crate::check::{self, javascript_lint, python_lint};
-use crate::compat::operations::{LAST_RELEASE, RELEASES, RELEASES_WITH_CHART};
+use crate::compat::operations::{LAST_RELEASE, RELEASES, RELEASES_WITH_CHART, client_library};
 use crate::compat::{
     alerts, connect, franz_go, java_suites, mixed_cluster, suite_sources, suites, tiered,
 };
@@ -48,6 +49,7 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
             [clients(), tool(node::modules)].into_iter().chain(old).collect()
         }
         Verb::Compat { suite: Some(suite), .. } => of_suite(suite),
+        Verb::Procedures { client: Some(language), .. } => of_client_example(language.clone()),
         Verb::Procedures { .. } | Verb::ExactlyOnce { .. } => vec![clients()],
         Verb::Configurations { kafka: is_needed, .. }
         | Verb::Balancing { kafka: is_needed, .. }
@@ -73,18 +75,23 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
             let commit = commit.clone();
             vec![tool(move || crates::of_commit(&commit))]
         }
-        Verb::Bench { scenario: None, .. } => {
-            vec![tool(install_valgrind)]
-        }
+        Verb::Bench { scenario: None, .. } => vec![tool(install_valgrind)],
         Verb::Bench { scenario: Some(name), .. } => match name.as_str() {
             "bucket-topics" => vec![python::CLIENTS.tool()],
-            name => kafka_if(name == "kafka" || name == "replicas").into_iter().collect(),
+            name => kafka_if(Suite::named(name).is_some()).into_iter().collect(),
         },
         Verb::Profile { .. } => vec![tool(profile::inferno), tool(install_perf)],
-        Verb::Results(options) => kafka_if(options.needs_kafka()).into_iter().collect(),
+        Verb::Results(options) => {
+            let python = options.selects("bucket-topics").then(|| python::CLIENTS.tool());
+            kafka_if(options.needs_kafka()).into_iter().chain(python).collect()
+        }
     };
     tools.push(tool(crates::of_checkout));
     Some(tools)
+}
+
+fn of_client_example(language: String) -> Vec<Tool> {
+    vec![python::CLIENTS.tool(), tool(move || client_library(&language))]
 }
 
 fn of_image_test() -> Vec<Tool> {

@@ -3,9 +3,8 @@
 use crate::bench::measure::{admin, cpu_s, proc_field};
 use crate::compat::security::certificates;
 use crate::support::kafka;
-use crate::support::server_process::{PARTITIONS, spawn};
+use crate::support::server_process::spawn;
 use crate::support::steps::{self, Done, program, top, write};
-use std::fmt::Display;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -107,12 +106,10 @@ impl Deployment {
     }
 
     /// Creates a topic with a replica on every node.
-    pub(crate) fn create_topic(&self, topic: &str) -> Done {
-        self.create_partitions(topic, PARTITIONS)
-    }
-
-    pub(crate) fn create_partitions(&self, topic: &str, partitions: impl Display) -> Done {
-        self.admin(&format!("topic create {topic} -p {partitions} -r {}", self.nodes.len()))
+    pub(crate) fn create_topic(&self, topic: &str, partitions: u64, setting: Option<&str>) -> Done {
+        let setting = setting.map(|setting| format!(" -c {setting}")).unwrap_or_default();
+        let replicas = self.nodes.len();
+        self.admin(&format!("topic create {topic} -p {partitions} -r {replicas}{setting}"))
             .map(drop)
     }
 
@@ -210,6 +207,7 @@ fn prepare(
     // The short delay frees the disk space of a deleted topic before the next load is measured.
     settings += &format!(
         "controller.quorum.voters={}\noffsets.topic.replication.factor={count}\n\
+         transaction.state.log.replication.factor={count}\ntransaction.state.log.min.isr=1\n\
          log.segment.delete.delay.ms=1000\n",
         voters.collect::<Vec<_>>().join(",")
     );

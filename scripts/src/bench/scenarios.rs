@@ -1,14 +1,19 @@
 //! Selects a benchmark of whole brokers by its name.
 
-use crate::bench::comparison::suites::{Extent, ONE_NODE, Suite, THREE_NODES};
+use crate::bench::comparison::suites::{Extent, Suite};
+use crate::bench::comparison::{self, tables};
+use crate::bench::spread::Spread;
 use crate::bench::{
     backends, failover, generator, produce_latency, quotas, restart, scale, sink, tiered,
 };
 use crate::support::steps::{self, Done};
 use std::path::PathBuf;
 
-pub(crate) const NAMES: [&str; 15] = [
+pub(crate) const NAMES: [&str; 18] = [
     "kafka",
+    "rates",
+    "synchronous",
+    "loads",
     "replicas",
     "latency",
     "reads",
@@ -28,10 +33,10 @@ pub(crate) const NAMES: [&str; 15] = [
 /// The options that only some scenarios accept.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// With kafka or replicas, run only this load, such as default or tls (repeatable)
+    /// In a comparison with Kafka, run only this load, such as default or tls (repeatable)
     #[arg(long, value_name = "LOAD", requires = "scenario")]
     only: Vec<String>,
-    /// With kafka, replicas, quotas or tiered, check the procedure at low rates; the figures mean nothing
+    /// With a comparison, quotas or tiered, check the procedure at low rates; the figures mean nothing
     #[arg(long, requires = "scenario")]
     trial: bool,
     /// With sink, compare loadgen with this other build of it
@@ -40,26 +45,27 @@ pub(crate) struct Options {
 }
 
 fn compare(suite: &Suite, extent: Extent<'_>) -> Done {
-    let comparison = suite.run(extent)?;
-    println!("\n{}", comparison.markdown("##"));
+    let comparison = comparison::run::run(suite, extent)?;
+    println!("\n{}", tables::report(&comparison));
     comparison.require_every_load()
 }
 
 pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
-    if !["kafka", "replicas"].contains(&scenario) && !options.only.is_empty() {
-        return Err("--only applies only to bench kafka and bench replicas".to_owned());
+    let suite = Suite::named(scenario);
+    if suite.is_none() && !options.only.is_empty() {
+        return Err("--only applies only to the comparisons with Kafka".to_owned());
     }
-    if !["kafka", "replicas", "quotas", "tiered"].contains(&scenario) && options.trial {
-        return Err("--trial applies only to bench kafka, replicas, quotas and tiered".to_owned());
+    if suite.is_none() && !["quotas", "tiered"].contains(&scenario) && options.trial {
+        return Err("--trial applies only to the comparisons, quotas and tiered".to_owned());
     }
     if scenario != "sink" && options.baseline.is_some() {
         return Err("--baseline applies only to bench sink".to_owned());
     }
     steps::build_released()?;
-    let extent = Extent { rounds, only: &options.only, is_trial: options.trial };
+    if let Some(suite) = suite {
+        return compare(suite, Extent { rounds, only: &options.only, is_trial: options.trial });
+    }
     match scenario {
-        "kafka" => compare(&ONE_NODE, extent),
-        "replicas" => compare(&THREE_NODES, extent),
         "latency" => produce_latency::run(rounds),
         "reads" => read_paths(rounds),
         "failover" => failover::run(rounds),
@@ -79,5 +85,15 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
 
 fn read_paths(rounds: usize) -> Done {
     let args = ["read-paths", "target", &format!("--rounds={rounds}")];
-    steps::run(&steps::program("benches").to_string_lossy(), &args)
+    let output = steps::output(&steps::program("benches").to_string_lossy(), &args)?;
+    println!("{output}\n| Read path | CPU s per GiB |\n|---|---|");
+    let lines: Vec<_> =
+        output.lines().filter_map(|line| line.split_once(" CPU s per GiB  ")).collect();
+    for (_, way) in &lines[..lines.len() / rounds.max(1)] {
+        let costs = lines.iter().filter(|line| line.1 == *way).map(|line| line.0.trim().parse());
+        let costs: Vec<f64> =
+            costs.collect::<Result<_, _>>().map_err(|why| format!("{way}: {why}"))?;
+        println!("| {way} | {} |", Spread::of(&costs));
+    }
+    Ok(())
 }

@@ -1,7 +1,7 @@
 //! Checks that the links, anchors and source files which the Markdown pages name exist, and that
 //! `results/` holds only current results which the pages cite.
 
-use crate::bench::results::store::commit_of_result;
+use crate::bench::results::{comparisons, origin};
 use crate::support::steps::{files_ending, top};
 use regex_lite::Regex;
 use std::fs;
@@ -60,66 +60,34 @@ pub(crate) fn missing_sources(page: &str, sources: &[PathBuf]) -> Vec<String> {
     spans.filter(|code| code.ends_with(".rs") && !exists(code)).map(str::to_owned).collect()
 }
 
-/// Returns a message for each folder in `results/` that has a date in its name, is not cited in
-/// `docs/`, or names no commit or another commit than the rest. An empty `results/` is accepted.
+/// Reports each folder of `results/` that `docs/performance.md` does not cite or that names no origin,
+/// each origin that the history contradicts, and each comparison that differs from its rounds.
 pub(crate) fn stale_results() -> Vec<String> {
+    let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
+    let (mut complaints, performance) =
+        (comparisons::complaints(), read(&top().join("docs/performance.md")));
     let entries = fs::read_dir(top().join("results")).into_iter().flatten().flatten();
-    let mut folders: Vec<(String, Option<String>)> = entries
-        .filter(|entry| entry.path().is_dir())
-        .map(|entry| {
-            let page = fs::read_to_string(entry.path().join("README.md")).unwrap_or_default();
-            (entry.file_name().to_string_lossy().into_owned(), commit_of_result(&page))
-        })
-        .collect();
-    folders.sort();
-    let docs = files_ending(&top().join("docs"), "md");
-    let docs: String = docs.iter().filter_map(|path| fs::read_to_string(path).ok()).collect();
-    complaints_of_results(&folders, &docs)
-}
-
-/// Returns a message for each result folder that has a date in its name, is not cited in the text
-/// `docs`, or names no commit or another commit than the rest. `folders` has the name and the
-/// commit of each result.
-fn complaints_of_results(folders: &[(String, Option<String>)], docs: &str) -> Vec<String> {
-    let date = Regex::new(r"\d{4}-?\d\d-?\d\d").expect("the pattern is valid");
-    let first = folders.iter().find_map(|(name, commit)| Some((name, commit.as_ref()?)));
-    let mut complaints = Vec::new();
-    for (name, commit) in folders {
-        let mut complain = |text: &str| complaints.push(format!("results/{name}: {text}"));
-        if date.is_match(name) {
-            complain("the name has a date; keep one folder per scenario");
+    let folders = entries.map(|entry| entry.path()).filter(|path| path.is_dir());
+    let results: Vec<PathBuf> = folders.map(|folder| folder.join("README.md")).collect();
+    for path in pages().iter().chain(&results) {
+        let name = path.strip_prefix(top()).unwrap_or(path).to_string_lossy();
+        let mut verdicts = origin::verify(&top(), &read(path));
+        if results.contains(path) && verdicts.is_empty() {
+            verdicts.push(Err("the page names no commit; run `cargo xtask results`".to_owned()));
         }
-        if !docs.contains(&format!("results/{name}/")) {
-            complain("no page in docs/ links to this folder; cite it or delete it");
+        if results.contains(path) && !performance.contains(name.trim_end_matches("README.md")) {
+            verdicts.push(Err("docs/performance.md does not link to this folder".to_owned()));
         }
-        match commit.as_ref().zip(first) {
-            None => complain("README.md names no commit; run `cargo xtask results` for it"),
-            Some((own, (other, theirs))) if own != theirs => complain(&format!(
-                "its commit is {own}, but results/{other} has {theirs}; run `cargo xtask results all`"
-            )),
-            Some(_) => {}
-        }
+        complaints
+            .extend(verdicts.into_iter().filter_map(|one| Some(format!("{name}: {}", one.err()?))));
     }
+    complaints.dedup();
     complaints
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn results_must_be_undated_cited_and_from_one_commit() {
-        let count = |name: &str, page: &str| {
-            let folders = [("a", "- Commit: 1"), (name, page)];
-            let folders = folders.map(|(name, page)| (name.to_owned(), commit_of_result(page)));
-            complaints_of_results(&folders, "results/a/ results/b/ results/2026-01-02-b/").len()
-        };
-        assert_eq!(count("b", "# b\n- Commit: 1\n"), 0);
-        assert_eq!(count("b", "- Commit: 2"), 1);
-        assert_eq!(count("b", ""), 1);
-        assert_eq!(count("c", "- Commit: 1"), 1);
-        assert_eq!(count("2026-01-02-b", "- Commit: 1"), 1);
-    }
 
     #[test]
     fn markdown_references_to_missing_files_or_anchors_are_reported() {

@@ -3,39 +3,20 @@
 
 use crate::bench::comparison::fairness::{self, Metric, Window};
 use crate::bench::comparison::java_client::{JavaClient, Reply};
-use crate::bench::comparison::loads::{self, LARGE_BATCHES, Load, Read};
+use crate::bench::comparison::loads::{self, Driver, Load, Pattern, TRANSACTION_RECORDS};
 use crate::bench::deployment::Deployment;
 use crate::bench::measure::number;
+use crate::bench::saturation;
 use crate::support::steps::{self, Done, program, write};
 use std::process::Stdio;
 use testkit::Command;
 
-const P50: Metric = Metric { name: "End-to-end latency p50", unit: "ms" };
-const P99: Metric = Metric { name: "End-to-end latency p99", unit: "ms" };
-const DISK_WRITES: Metric = Metric { name: "Disk writes", unit: "bytes per byte received" };
-const DISK_READS: Metric = Metric { name: "Disk reads", unit: "bytes per byte consumed" };
-const READ_TIME: Metric = Metric { name: "Read time", unit: "s per million records" };
-pub(crate) const MEMORY: Metric = Metric { name: "Resident memory", unit: "MB" };
-
 /// The load runs for this time before a measurement window starts, so that connection setup is not
 /// measured.
-const LEAD_IN_MS: u64 = 500;
+const LEAD_IN_MS: u64 = 1000;
 const LOADGEN_TIMEOUT: &str = "120s";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Driver {
-    Loadgen,
-    Java,
-}
-
-impl Driver {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Loadgen => "loadgen",
-            Self::Java => "Java client",
-        }
-    }
-}
+type Values = Vec<(Metric, f64)>;
 
 /// The brokers and topic that a measurement runs against, and the client that generates its load.
 #[derive(Clone, Copy)]
@@ -65,72 +46,110 @@ pub(crate) struct Drivers {
 }
 
 impl Drivers {
-    /// Produces and consumes `load` at its rate for `duration_ms`.
+    /// Runs `load` for `duration_ms`.
     pub(crate) fn window(
         &mut self,
         route: Route<'_>,
         load: &Load,
         duration_ms: u64,
     ) -> Result<Window, String> {
-        let brokers = route.brokers;
         if load.compression.is_some() {
-            write(&brokers.home.join("payload.json"), &loads::json_text())?;
+            write(&route.brokers.home.join("payload.json"), &loads::json_text())?;
         }
         flush_dirty_pages()?;
-        let written_bytes = brokers.disk_written_bytes()?;
-        let observed = match route.driver {
-            Driver::Loadgen => loadgen_window(route, load, duration_ms)?,
-            Driver::Java => self.java_window(route, load, duration_ms)?,
-        };
-        let written_bytes = brokers.disk_written_bytes()? - written_bytes;
-        let mut others = vec![(P50, observed.p50_ms), (P99, observed.p99_ms)];
-        if route.driver == Driver::Loadgen {
-            others.push((DISK_WRITES, written_bytes / observed.sent_bytes));
-            if load.name == loads::DEFAULT.name {
-                others.push((MEMORY, brokers.resident_mb()?));
+        let ((values, is_sustained), busy) = saturation::watch(|| match load.pattern {
+            Pattern::Scheduled => self.follow_schedule(route, load, duration_ms),
+            Pattern::Synchronous | Pattern::Transactions => {
+                Ok((self.wait_for_each(route, load, duration_ms)?, true))
             }
-        }
-        let scheduled = (load.rate * duration_ms) as f64 / 1e3;
-        Ok(Window {
-            cpu_s_per_million: observed.broker_cpu_s * 1e6 / observed.acknowledged.max(1.0),
-            is_sustained: fairness::is_sustained(
-                scheduled,
-                observed.acknowledged,
-                observed.consumed,
-            ),
-            others,
-        })
+            Pattern::Reread | Pattern::CatchUp => Ok((self.read(route, load, duration_ms)?, true)),
+        })?;
+        Ok(Window { is_sustained, busy, values })
     }
 
-    /// Reads the `records` that [`fill`] wrote.
-    pub(crate) fn read(
+    /// Also returns whether the broker sustained the rate.
+    fn follow_schedule(
         &mut self,
         route: Route<'_>,
-        read: &Read,
-        records: u64,
-    ) -> Result<Window, String> {
+        load: &Load,
+        duration_ms: u64,
+    ) -> Result<(Values, bool), String> {
         let brokers = route.brokers;
-        flush_dirty_pages()?;
-        if read.is_cold {
-            brokers.evict_from_page_cache()?;
-        }
-        let read_bytes = brokers.disk_read_bytes()?;
-        let (broker_cpu_s, seconds) = match route.driver {
-            Driver::Loadgen => loadgen_read(route, records)?,
+        let written_bytes = brokers.disk_written_bytes()?;
+        let seen = match route.driver {
+            Driver::Loadgen => loadgen_window(route, load, duration_ms)?,
             Driver::Java => {
-                let servers = format!("bootstrap.servers={}", brokers.servers);
-                let fields = vec!["command=read".into(), format!("records={records}"), servers];
-                let reply = self.java(route, fields)?;
-                (reply.broker_cpu_s, reply.get("seconds")?)
+                let reply = self.java_produce(route, load, duration_ms)?;
+                Observed {
+                    broker_cpu_s: reply.broker_cpu_s,
+                    acknowledged: reply.get("acknowledged")?,
+                    consumed: reply.get("consumed")?,
+                    p50_ms: reply.get("p50_ms")?,
+                    p99_ms: reply.get("p99_ms")?,
+                    sent_bytes: reply.get("sent_bytes")?,
+                }
             }
         };
-        let read_bytes = brokers.disk_read_bytes()? - read_bytes;
-        let millions = records as f64 / 1e6;
-        let mut others = vec![(READ_TIME, seconds / millions)];
-        if route.driver == Driver::Loadgen {
-            others.push((DISK_READS, read_bytes / (records * LARGE_BATCHES.record_bytes) as f64));
+        let mut values = vec![
+            (Metric::CPU, seen.broker_cpu_s * 1e6 / seen.acknowledged),
+            (Metric::P50, seen.p50_ms),
+            (Metric::P99, seen.p99_ms),
+            (
+                Metric::DISK_WRITES,
+                (brokers.disk_written_bytes()? - written_bytes) / seen.sent_bytes,
+            ),
+        ];
+        if load.name == loads::DEFAULT.name {
+            values.push((Metric::MEMORY, brokers.resident_mb()?));
         }
-        Ok(Window { cpu_s_per_million: broker_cpu_s / millions, is_sustained: true, others })
+        let scheduled = (load.rate * duration_ms) as f64 / 1e3;
+        Ok((values, fairness::is_sustained(scheduled, seen.acknowledged, seen.consumed)))
+    }
+
+    fn wait_for_each(
+        &mut self,
+        route: Route<'_>,
+        load: &Load,
+        duration_ms: u64,
+    ) -> Result<Values, String> {
+        let reply = self.java_produce(route, load, duration_ms)?;
+        let records = reply.get("acknowledged")?;
+        Ok(vec![
+            (Metric::CPU, reply.broker_cpu_s * 1e6 / records),
+            (Metric::THROUGHPUT, records / reply.get("seconds")?),
+            (Metric::WAIT_P50, reply.get("p50_ms")?),
+            (Metric::WAIT_P99, reply.get("p99_ms")?),
+        ])
+    }
+
+    /// Reads the records that [`fill`] wrote, until the passes add up to `duration_ms`.
+    fn read(&mut self, route: Route<'_>, load: &Load, duration_ms: u64) -> Result<Values, String> {
+        let (brokers, read_bytes) = (route.brokers, route.brokers.disk_read_bytes()?);
+        let (mut records, mut broker_cpu_s, mut seconds) = (0.0, 0.0, 0.0);
+        while seconds * 1e3 < duration_ms as f64 {
+            if load.pattern == Pattern::CatchUp {
+                brokers.evict_from_page_cache()?;
+            }
+            let (pass_cpu_s, pass_s) = match route.driver {
+                Driver::Loadgen => loadgen_read(route, load.rate)?,
+                Driver::Java => {
+                    let servers = format!("bootstrap.servers={}", brokers.servers);
+                    let fields =
+                        vec!["command=read".into(), format!("records={}", load.rate), servers];
+                    let reply = self.java(route, fields)?;
+                    (reply.broker_cpu_s, reply.get("seconds")?)
+                }
+            };
+            records += load.rate as f64;
+            broker_cpu_s += pass_cpu_s;
+            seconds += pass_s;
+        }
+        let read_bytes = brokers.disk_read_bytes()? - read_bytes;
+        Ok(vec![
+            (Metric::CPU, broker_cpu_s * 1e6 / records),
+            (Metric::THROUGHPUT, records / seconds),
+            (Metric::DISK_READS, read_bytes / records / load.record_bytes as f64),
+        ])
     }
 
     fn java(&mut self, route: Route<'_>, mut fields: Vec<String>) -> Result<Reply, String> {
@@ -141,16 +160,21 @@ impl Drivers {
         Ok(reply)
     }
 
-    fn java_window(
+    fn java_produce(
         &mut self,
         route: Route<'_>,
         load: &Load,
         duration_ms: u64,
-    ) -> Result<Observed, String> {
+    ) -> Result<Reply, String> {
+        let command = match load.pattern {
+            Pattern::Synchronous => "wait".to_owned(),
+            Pattern::Transactions => format!("wait transaction.records={TRANSACTION_RECORDS}"),
+            _ => "window".to_owned(),
+        };
         let (Load { rate, record_bytes, batch_bytes, linger_ms, acks, .. }, brokers) =
             (load, route.brokers);
         let fields = format!(
-            "command=window rate={rate} record.bytes={record_bytes} batch.size={batch_bytes} \
+            "command={command} rate={rate} record.bytes={record_bytes} batch.size={batch_bytes} \
              linger.ms={linger_ms} compression.type={} lead.in.ms={LEAD_IN_MS} acks={acks} \
              duration.ms={duration_ms} bootstrap.servers={}",
             load.compression.unwrap_or("none"),
@@ -163,15 +187,7 @@ impl Drivers {
         if load.compression.is_some() {
             fields.push(format!("payload={}", brokers.home.join("payload.json").display()));
         }
-        let reply = self.java(route, fields)?;
-        Ok(Observed {
-            broker_cpu_s: reply.broker_cpu_s,
-            acknowledged: reply.get("acknowledged")?,
-            consumed: reply.get("consumed")?,
-            p50_ms: reply.get("p50_ms")?,
-            p99_ms: reply.get("p99_ms")?,
-            sent_bytes: reply.get("sent_bytes")?,
-        })
+        self.java(route, fields)
     }
 }
 
@@ -245,10 +261,11 @@ fn loadgen_window(route: Route<'_>, load: &Load, duration_ms: u64) -> Result<Obs
 }
 
 /// Writes the records that the read loads consume.
-pub(crate) fn fill(brokers: &Deployment, topic: &str, records: u64) -> Done {
+pub(crate) fn fill(brokers: &Deployment, topic: &str, load: &Load) -> Done {
+    let records = load.rate;
     let flags = format!("--rate max --num-records {records} --warmup 0s --consumers 0");
     let route = Route { driver: Driver::Loadgen, brokers, topic };
-    loadgen_produce(route, &LARGE_BATCHES, &flags).map(drop)
+    loadgen_produce(route, load, &flags).map(drop)
 }
 
 /// Returns the brokers' CPU time and the time from the assignment to the last record, in seconds.

@@ -24,22 +24,51 @@ const REPEATED_ROUNDS_MAX: usize = 2;
 pub(crate) struct Metric {
     pub(crate) name: &'static str,
     pub(crate) unit: &'static str,
+    /// Whether the value follows the clock, and so includes waits for a core.
+    pub(crate) is_timed: bool,
 }
 
 impl Metric {
-    pub(crate) fn is_lower_better(self) -> bool {
-        self.unit != "records/s"
+    pub(crate) const CPU: Self = Self::counted("Broker CPU", "s per million records");
+    pub(crate) const DISK_WRITES: Self = Self::counted("Disk writes", "bytes per byte received");
+    pub(crate) const DISK_READS: Self = Self::counted("Disk reads", "bytes per byte consumed");
+    pub(crate) const MEMORY: Self = Self::counted("Resident memory", "MB");
+    pub(crate) const P50: Self = Self::timed("End-to-end latency p50", "ms");
+    pub(crate) const P99: Self = Self::timed("End-to-end latency p99", "ms");
+    pub(crate) const WAIT_P50: Self = Self::timed("Producer's wait p50", "ms");
+    pub(crate) const WAIT_P99: Self = Self::timed("Producer's wait p99", "ms");
+    pub(crate) const THROUGHPUT: Self = Self::timed("Throughput", "records/s");
+    pub(crate) const STARTUP: Self = Self::timed("Startup time", "s");
+
+    const fn counted(name: &'static str, unit: &'static str) -> Self {
+        Self { name, unit, is_timed: false }
+    }
+
+    const fn timed(name: &'static str, unit: &'static str) -> Self {
+        Self { name, unit, is_timed: true }
     }
 }
 
 /// The results of one measurement window: a few seconds of one load on one of the compared brokers.
 #[derive(Clone, Debug)]
 pub(crate) struct Window {
-    pub(crate) cpu_s_per_million: f64,
     pub(crate) is_sustained: bool,
-    /// The metrics other than CPU per record. Every measurement window of a load has the same
-    /// metrics in the same order.
-    pub(crate) others: Vec<(Metric, f64)>,
+    /// The share of the time in which the machine's CPUs were not idle.
+    pub(crate) busy: f64,
+    pub(crate) values: Vec<(Metric, f64)>,
+}
+
+impl Window {
+    pub(crate) fn value(&self, metric: Metric) -> Option<f64> {
+        self.values.iter().find(|(own, value)| *own == metric && value.is_finite()).map(|one| one.1)
+    }
+}
+
+/// The purpose of a window.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    WarmUp,
+    Round,
 }
 
 /// The measured rounds of one load. Each array has one element for each of the two compared
@@ -56,7 +85,8 @@ pub(crate) struct Outcome {
 
 impl Outcome {
     pub(crate) fn is_sustained(&self, side: usize) -> bool {
-        self.windows[side].iter().all(|window| window.is_sustained)
+        let windows = &self.windows[side];
+        !windows.is_empty() && windows.iter().all(|window| window.is_sustained)
     }
 }
 
@@ -86,7 +116,7 @@ fn warm_up(mut run: impl FnMut() -> Result<Window, String>) -> Result<WarmUp, St
     for _ in 0..WARM_UP_WINDOWS_MAX {
         let window = run()?;
         // An overloaded broker receives larger batches, so its cost says nothing about the load.
-        let cost = window.is_sustained.then_some(window.cpu_s_per_million);
+        let cost = window.value(Metric::CPU).filter(|_| window.is_sustained);
         misses += usize::from(cost.is_none());
         if misses == MISSES_MAX {
             return Ok(WarmUp::Overloaded);
@@ -104,13 +134,13 @@ fn warm_up(mut run: impl FnMut() -> Result<Window, String>) -> Result<WarmUp, St
 pub(crate) fn measure(
     rate: u64,
     rounds: usize,
-    mut run: impl FnMut(usize, u64) -> Result<Window, String>,
+    mut run: impl FnMut(usize, u64, Phase) -> Result<Window, String>,
 ) -> Result<Outcome, String> {
     let mut outcome = Outcome::default();
     'rates: for halvings in 0..=HALVINGS_MAX {
         outcome.rate = rate >> halvings;
         for side in [1, 0] {
-            let state = warm_up(|| run(side, outcome.rate))?;
+            let state = warm_up(|| run(side, outcome.rate, Phase::WarmUp))?;
             outcome.is_level[side] = state == WarmUp::Level;
             if state == WarmUp::Overloaded && halvings < HALVINGS_MAX {
                 continue 'rates;
@@ -121,7 +151,8 @@ pub(crate) fn measure(
     let mut repeats = 0;
     while outcome.windows[0].len() < rounds {
         let [first, second] = order(outcome.windows[0].len());
-        let mut round = [run(first, outcome.rate)?, run(second, outcome.rate)?];
+        let mut round =
+            [run(first, outcome.rate, Phase::Round)?, run(second, outcome.rate, Phase::Round)?];
         round.swap(0, first);
         let is_missed = round.iter().any(|window| !window.is_sustained);
         let is_repeated = is_missed && repeats < REPEATED_ROUNDS_MAX;
@@ -137,12 +168,33 @@ pub(crate) fn measure(
     Ok(outcome)
 }
 
+/// Measures one step of a rising rate, after one window of warm-up. No round is repeated. A side
+/// that is overloaded leaves `climbing`, and runs neither further rounds nor higher rates.
+pub(crate) fn climb(
+    (rate, rounds): (u64, usize),
+    climbing: &mut [bool; 2],
+    mut run: impl FnMut(usize, u64, Phase) -> Result<Window, String>,
+) -> Result<Outcome, String> {
+    let mut outcome = Outcome { rate, is_level: [true; 2], ..Outcome::default() };
+    for side in (0..2).filter(|side| climbing[*side]) {
+        run(side, rate, Phase::WarmUp)?;
+    }
+    for side in (0..rounds).flat_map(order) {
+        if climbing[side] {
+            let windows = &mut outcome.windows[side];
+            windows.push(run(side, rate, Phase::Round)?);
+            climbing[side] = windows.iter().filter(|one| !one.is_sustained).count() < MISSES_MAX;
+        }
+    }
+    Ok(outcome)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn window(cpu_s_per_million: f64, is_sustained: bool) -> Result<Window, String> {
-        Ok(Window { cpu_s_per_million, is_sustained, others: Vec::new() })
+        Ok(Window { is_sustained, busy: 0.0, values: vec![(Metric::CPU, cpu_s_per_million)] })
     }
 
     /// Runs a warm-up whose windows have these CPU costs, and returns its result and the number of
@@ -176,7 +228,7 @@ mod tests {
     fn rate_is_halved_until_both_brokers_sustain_it_and_their_order_alternates() {
         for slow_side in [0, 1] {
             let mut runs = Vec::new();
-            let outcome = measure(100, 3, |side, rate| {
+            let outcome = measure(100, 3, |side, rate, _| {
                 runs.push((side, rate));
                 window(1.0 + side as f64, side != slow_side || rate <= 30)
             });
@@ -184,15 +236,26 @@ mod tests {
             assert_eq!((outcome.rate, outcome.is_level), (25, [true; 2]));
             assert_eq!(runs[runs.len() - 6..], [0, 1, 1, 0, 0, 1].map(|side| (side, 25)));
             for (side, windows) in outcome.windows.iter().enumerate() {
-                let costs: Vec<f64> = windows.iter().map(|one| one.cpu_s_per_million).collect();
+                let costs: Vec<f64> = windows.iter().map(|one| one.values[0].1).collect();
                 assert_eq!(costs, [1.0 + side as f64; 3]);
             }
         }
     }
 
     #[test]
+    fn overloaded_broker_stops_climbing_and_the_other_continues() {
+        let mut climbing = [true; 2];
+        let steps = [10, 20, 30].map(|rate| {
+            let run = |side, rate, _| window(1.0, side == 0 || rate == 10);
+            let outcome = climb((rate, 3), &mut climbing, run).unwrap();
+            (outcome.windows.each_ref().map(Vec::len), outcome.is_sustained(1))
+        });
+        assert_eq!(steps, [([3, 3], true), ([3, 2], false), ([3, 0], false)]);
+    }
+
+    #[test]
     fn broker_that_misses_even_the_lowest_rate_is_reported_as_not_sustaining_it() {
-        let outcome = measure(80, 3, |side, _| window(1.0, side == 0)).unwrap();
+        let outcome = measure(80, 3, |side, _, _| window(1.0, side == 0)).unwrap();
         assert_eq!((outcome.rate, outcome.is_level), (10, [true, false]));
         assert!(outcome.is_sustained(0) && !outcome.is_sustained(1));
     }
@@ -200,7 +263,7 @@ mod tests {
     #[test]
     fn round_in_which_one_broker_misses_the_rate_is_repeated_for_both_and_counted() {
         let mut count = 0;
-        let outcome = measure(100, 3, |_, _| {
+        let outcome = measure(100, 3, |_, _, _| {
             count += 1;
             window(1.0, count != 5)
         });

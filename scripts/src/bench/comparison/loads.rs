@@ -4,14 +4,71 @@
 use crate::bench::spread::thousands;
 use std::fmt::Write as _;
 
-/// A benchmark workload at a fixed rate, with producers and with consumer groups of one consumer
-/// each.
+/// The client that generates a load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Driver {
+    Loadgen,
+    Java,
+}
+
+impl Driver {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Loadgen => "loadgen",
+            Self::Java => "Java client",
+        }
+    }
+}
+
+/// Which brokers fsync a write before they acknowledge it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fsync {
+    /// Weir does, and Kafka does not.
+    Defaults,
+    Both,
+    Neither,
+}
+
+impl Fsync {
+    /// The topic setting of Weir and that of Kafka.
+    pub(crate) fn settings(self) -> [Option<&'static str>; 2] {
+        match self {
+            Self::Defaults => [None, None],
+            Self::Both => [None, Some("flush.messages=1")],
+            Self::Neither => [Some("weir.durability=os"), None],
+        }
+    }
+}
+
+/// What the clients of a load do.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pattern {
+    /// The producers follow a schedule, and each group has one consumer.
+    Scheduled,
+    /// One producer waits for each acknowledgement.
+    Synchronous,
+    /// One producer commits after every `TRANSACTION_RECORDS`.
+    Transactions,
+    /// One consumer reads `READ_RECORDS` repeatedly.
+    Reread,
+    /// As `Reread`, but the segments are evicted from the page cache before each pass.
+    CatchUp,
+}
+
+pub(crate) const TRANSACTION_RECORDS: u64 = 10;
+pub(crate) const READ_RECORDS: u64 = 2_000_000;
+
+/// A benchmark workload.
 #[derive(Clone, Copy)]
 pub(crate) struct Load {
     /// The name for `--only`.
     pub(crate) name: &'static str,
     pub(crate) title: &'static str,
-    /// The first rate to try, in records per second.
+    pub(crate) pattern: Pattern,
+    pub(crate) fsync: Fsync,
+    /// Only the first driver runs the long rounds of a headline row.
+    pub(crate) drivers: &'static [Driver],
+    /// The first rate to try, in records per second, or the number of records to read.
     pub(crate) rate: u64,
     pub(crate) record_bytes: u64,
     pub(crate) batch_bytes: u64,
@@ -27,7 +84,10 @@ pub(crate) struct Load {
 
 pub(crate) const DEFAULT: Load = Load {
     name: "default",
-    title: "Default",
+    title: "Defaults",
+    pattern: Pattern::Scheduled,
+    fsync: Fsync::Defaults,
+    drivers: &[Driver::Loadgen, Driver::Java],
     rate: 100_000,
     record_bytes: 1024,
     batch_bytes: 16_384,
@@ -39,7 +99,32 @@ pub(crate) const DEFAULT: Load = Load {
     groups: 1,
     partitions: 12,
 };
-pub(crate) const LARGE_BATCHES: Load = Load {
+/// A rate that leaves two cores idle time, and that Kafka can sustain with fsync.
+pub(crate) const LIGHT: Load =
+    Load { name: "light", rate: 10_000, drivers: &[Driver::Java, Driver::Loadgen], ..DEFAULT };
+pub(crate) const WITH_FSYNC: Load =
+    Load { name: "fsync", title: "Both with fsync", fsync: Fsync::Both, ..LIGHT };
+pub(crate) const WITHOUT_FSYNC: Load =
+    Load { name: "no-fsync", title: "Both without fsync", fsync: Fsync::Neither, ..LIGHT };
+pub(crate) const CATCH_UP: Load = Load {
+    name: "catch-up",
+    title: "Catch-up from disk",
+    pattern: Pattern::CatchUp,
+    drivers: LIGHT.drivers,
+    rate: READ_RECORDS,
+    ..LARGE_BATCHES
+};
+const SYNCHRONOUS: Load = Load {
+    name: "synchronous",
+    title: "Synchronous producer",
+    pattern: Pattern::Synchronous,
+    drivers: &[Driver::Java],
+    linger_ms: 0,
+    ..DEFAULT
+};
+/// The Java driver has only one producer and one consumer.
+const WIDE: Load = Load { drivers: &[Driver::Loadgen], ..DEFAULT };
+const LARGE_BATCHES: Load = Load {
     name: "large-batches",
     title: "Large batches",
     rate: 60_000,
@@ -48,8 +133,29 @@ pub(crate) const LARGE_BATCHES: Load = Load {
     ..DEFAULT
 };
 
-pub(crate) const ON_ONE_NODE: &[Load] = &[
-    DEFAULT,
+pub(crate) const HEADLINE: &[Load] = &[DEFAULT, LIGHT, WITH_FSYNC, WITHOUT_FSYNC, CATCH_UP];
+pub(crate) const WAITING_PRODUCERS: &[Load] = &[
+    SYNCHRONOUS,
+    Load {
+        name: "synchronous-fsync",
+        title: "Synchronous producer, both with fsync",
+        fsync: Fsync::Both,
+        ..SYNCHRONOUS
+    },
+    Load {
+        name: "synchronous-no-fsync",
+        title: "Synchronous producer, both without fsync",
+        fsync: Fsync::Neither,
+        ..SYNCHRONOUS
+    },
+    Load {
+        name: "transactions",
+        title: "Transactions",
+        pattern: Pattern::Transactions,
+        ..SYNCHRONOUS
+    },
+];
+pub(crate) const OTHERS: &[Load] = &[
     LARGE_BATCHES,
     Load {
         name: "small-records",
@@ -68,32 +174,37 @@ pub(crate) const ON_ONE_NODE: &[Load] = &[
         ..DEFAULT
     },
     Load { name: "tls", title: "TLS", rate: 30_000, is_tls: true, ..LARGE_BATCHES },
-    Load { name: "acks-1", title: "Leader acknowledgement", acks: "1", ..DEFAULT },
-    Load { name: "groups", title: "Eight groups", rate: 20_000, groups: 8, ..DEFAULT },
+    Load { name: "acks-1", title: "Leader acknowledgement", rate: 50_000, acks: "1", ..DEFAULT },
+    Load { name: "groups", title: "Eight groups", rate: 20_000, groups: 8, ..WIDE },
     Load {
         name: "connections",
         title: "Many connections",
         rate: 5_000,
         linger_ms: 0,
         producers: 200,
-        ..DEFAULT
+        ..WIDE
     },
-    Load {
-        name: "partitions",
-        title: "Many partitions",
-        rate: 30_000,
-        partitions: 1_000,
-        ..DEFAULT
-    },
+    Load { name: "partitions", title: "Many partitions", rate: 30_000, partitions: 1_000, ..WIDE },
+    Load { name: "reread", title: "Reread of recent data", pattern: Pattern::Reread, ..CATCH_UP },
 ];
 pub(crate) const ON_THREE_NODES: &[Load] =
     &[Load { rate: 20_000, ..DEFAULT }, Load { rate: 20_000, ..LARGE_BATCHES }];
 
 impl Load {
-    /// Whether Kafka's Java client can run this load. The Java driver supports only one producer,
-    /// one consumer and the default partition count.
-    pub(crate) fn runs_in_java(&self) -> bool {
-        self.producers == 1 && self.groups == 1 && self.partitions == DEFAULT.partitions
+    pub(crate) fn only_reads(&self) -> bool {
+        matches!(self.pattern, Pattern::Reread | Pattern::CatchUp)
+    }
+
+    /// Whether the load runs much code that the JVMs have not compiled for the default load.
+    pub(crate) fn has_own_code_path(&self) -> bool {
+        self.is_tls || self.compression.is_some() || self.pattern == Pattern::Transactions
+    }
+
+    pub(crate) fn label(&self, rate: u64) -> String {
+        match self.pattern {
+            Pattern::Scheduled => format!("{}, {} records/s", self.title, thousands(rate)),
+            _ => self.title.to_owned(),
+        }
     }
 
     pub(crate) fn description(&self) -> String {
@@ -101,6 +212,7 @@ impl Load {
             Some(codec) => format!("JSON text with `compression.type={codec}`"),
             None => "random data".to_owned(),
         };
+        let [weir, kafka] = self.fsync.settings();
         let differences = [
             (self.is_tls, ", over TLS".to_owned()),
             (self.acks != DEFAULT.acks, format!(", with `acks={}`", self.acks)),
@@ -109,6 +221,30 @@ impl Load {
             (
                 self.partitions != DEFAULT.partitions,
                 format!(", in {} partitions", thousands(self.partitions)),
+            ),
+            (weir.is_some(), format!(". Weir's topic has `{}`", weir.unwrap_or_default())),
+            (kafka.is_some(), format!(". Kafka's topic has `{}`", kafka.unwrap_or_default())),
+            (
+                self.pattern == Pattern::Synchronous,
+                ". The producer waits for each acknowledgement, and there is no consumer"
+                    .to_owned(),
+            ),
+            (
+                self.pattern == Pattern::Transactions,
+                format!(
+                    ". The producer commits every {TRANSACTION_RECORDS} records, and there is no consumer"
+                ),
+            ),
+            (
+                self.only_reads(),
+                format!(
+                    ". A consumer reads {} of them repeatedly, and Weir serves the last 128 MiB from its tail cache",
+                    thousands(READ_RECORDS)
+                ),
+            ),
+            (
+                self.pattern == Pattern::CatchUp,
+                ". The segments are evicted from the page cache before each pass".to_owned(),
             ),
         ];
         let differences =
@@ -123,22 +259,6 @@ impl Load {
         )
     }
 }
-
-/// One consumer that reads a topic from its start as fast as possible.
-#[derive(Clone, Copy)]
-pub(crate) struct Read {
-    pub(crate) name: &'static str,
-    pub(crate) title: &'static str,
-    /// Whether the broker's files are evicted from the page cache before each read.
-    pub(crate) is_cold: bool,
-}
-
-pub(crate) const READS: &[Read] = &[
-    Read { name: "reread", title: "Reread of recent data", is_cold: false },
-    Read { name: "catch-up", title: "Catch-up from disk", is_cold: true },
-];
-/// The number of records in the topic that is read. `LARGE_BATCHES` writes them.
-pub(crate) const READ_RECORDS: u64 = 1_000_000;
 
 /// Returns about 4 MB of JSON text, from which loadgen and the Java client take compressible record
 /// values.

@@ -1,12 +1,10 @@
-//! Measures and stores each published scenario other than the capacity plans.
+//! Measures and stores each published scenario other than the comparisons and the capacity plans.
 
-use crate::bench::comparison::suites::{Extent, Suite};
-use crate::bench::comparison::table::CPU;
 use crate::bench::results::pages::{update_page, update_performance};
 use crate::bench::results::store::Store;
 use crate::bench::spread::{Spread, figure, thousands};
 use crate::bench::{failover, restart};
-use crate::support::steps::{self, Done, write};
+use crate::support::steps::{self, Done};
 use serde_json::Value;
 
 /// The flags of the headline run.
@@ -21,8 +19,7 @@ fn number(json: &Value, pointer: &str) -> Result<f64, String> {
 /// Stores a scenario whose result is one paragraph.
 fn keep_paragraph(store: &Store, name: &str, result: &str, details: &str) -> Done {
     store.keep(name, name, format!("{result}\n\n{details}").trim_end())?;
-    let link = format!("[`results/{name}`](../results/{name}/README.md)");
-    update_performance(store, name, &format!("{result} The run is in {link}."))
+    update_performance(store, name, result)
 }
 
 pub(crate) fn headline(store: &Store) -> Done {
@@ -42,31 +39,10 @@ pub(crate) fn headline(store: &Store) -> Done {
     for reason in run["invalid"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         result += &format!(" **loadgen marked the run as invalid: {reason}.**");
     }
-    update_page(store, "README.md", "default", &result)?;
+    let report = steps::read(&store.dir("default").join("report.txt"))?;
+    let summary = report[report.rfind("\nverdict: ").ok_or("report.txt has no verdict")?..].trim();
+    update_page(store, "README.md", "default", &format!("```text\n{summary}\n```"))?;
     keep_paragraph(store, "default", &result, "The full report is [report.html](report.html).")
-}
-
-/// Runs a suite that compares Weir with Apache Kafka, and stores the result in `results/` and
-/// `docs/performance.md`. The workloads that succeeded are stored even if others failed.
-pub(crate) fn comparison(store: &Store, name: &str, suite: &Suite) -> Done {
-    let comparison =
-        suite.run(Extent { rounds: store.rounds, only: &[], is_trial: store.is_trial })?;
-    let json = comparison.json(&store.command(name), &store.commit, &store.machine);
-    write(&store.dir(name).join("comparison.json"), &format!("{json:#}\n"))?;
-    store.keep(
-        name,
-        name,
-        &format!("{}\n\n{}", comparison.summary(), comparison.markdown("##")),
-    )?;
-    let link = format!("[`results/{name}`](../results/{name}/README.md)");
-    let figures = comparison.markdown_of("###", |metric| metric == CPU);
-    let figures =
-        format!("{figures}\n\nThe tables of the other metrics, and every round, are in {link}.");
-    update_performance(store, name, &figures)?;
-    if name == "kafka" {
-        update_page(store, "README.md", name, &comparison.overview())?;
-    }
-    comparison.require_every_load()
 }
 
 pub(crate) fn restart(store: &Store) -> Done {
@@ -100,9 +76,8 @@ pub(crate) fn selftest(store: &Store) -> Done {
     keep_paragraph(store, "selftest", &result, "The full report is [report.txt](report.txt).")
 }
 
-/// Runs `cargo xtask bench NAME`, and stores its output. The page gets its table, or else its lines
-/// other than those of single rounds.
-pub(crate) fn printed(store: &Store, name: &str) -> Done {
+/// Runs `cargo xtask bench NAME`, and stores its output. The page gets only its table.
+pub(crate) fn printed(store: &Store, name: &str, subject: &str) -> Done {
     let has_trial = ["quotas", "tiered"].contains(&name);
     let rounds = store.rounds.to_string();
     let trial = (store.is_trial && has_trial).then_some("--trial");
@@ -114,13 +89,13 @@ pub(crate) fn printed(store: &Store, name: &str) -> Done {
         seconds.is_some_and(|seconds| seconds.parse::<f64>().is_ok())
     };
     let lines = || output.lines().filter(|line| !line.starts_with("==>") && !is_step_time(line));
-    let block = |lines: Vec<&str>| format!("```text\n{}\n```", lines.join("\n"));
-    let summary = format!("This is the output of `cargo xtask bench {name}`.");
-    store.keep(name, name, &format!("{summary}\n\n{}", block(lines().collect())))?;
-    let figures = match lines().filter(|line| line.starts_with('|')).collect::<Vec<_>>() {
-        table if !table.is_empty() => table.join("\n"),
-        _ => block(lines().filter(|line| !line.starts_with("  round ")).collect()),
-    };
-    let link = format!("[`results/{name}`](../results/{name}/README.md)");
-    update_performance(store, name, &format!("{figures}\n\nThe whole output is in {link}."))
+    let table = lines().filter(|line| line.starts_with('|')).collect::<Vec<_>>().join("\n");
+    let raw = lines().collect::<Vec<_>>().join("\n");
+    store.keep(
+        name,
+        name,
+        &format!("{subject}\n\n{table}\n\n[output.txt](output.txt) has the raw output."),
+    )?;
+    steps::write(&store.dir(name).join("output.txt"), &(raw + "\n"))?;
+    update_performance(store, name, &table)
 }

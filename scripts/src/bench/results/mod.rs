@@ -2,9 +2,11 @@
 //!
 //! In: the names of scenarios, and a checkout without changes to its sources. Out: one folder per
 //! scenario in `results/`, and the figures in `docs/performance.md`. Never: a figure without its
-//! command, commit and machine.
+//! command, version, commit, source hash and machine.
 
+pub(crate) mod comparisons;
 pub(crate) mod measurements;
+pub(crate) mod origin;
 pub(crate) mod pages;
 pub(crate) mod plans;
 pub(crate) mod publish;

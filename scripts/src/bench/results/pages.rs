@@ -1,12 +1,13 @@
 //! Writes stored figures into `docs/performance.md` and the README, and lists the folders in `results/README.md`.
 
+use crate::bench::results::origin::Origin;
 use crate::bench::results::store::Store;
 use crate::support::steps::{self, Done, write};
 use std::fmt::Write as _;
 
 const INDEX_INTRODUCTION: &str = "# Results
 
-Each folder holds the latest run of one scenario, with its command, commit and machine.
+Each folder holds the latest run of one scenario, with its raw output and its origin.
 [Performance](../docs/performance.md) explains the method and states the figures. `cargo xtask results all` measures every
 scenario again, overwrites the folders, and regenerates this page and [index.html](index.html).
 
@@ -14,25 +15,31 @@ scenario again, overwrites the folders, and regenerates this page and [index.htm
 |---|---|
 ";
 
+/// Appends the origin of the figures, and a link to their folder unless they have links of their own.
+pub(crate) fn with_origin(folder: &str, figures: &str, origin: &Origin) -> String {
+    let link = format!(" [Details](../results/{folder}/README.md)");
+    let link = if figures.contains("/report.md)") { "" } else { &link };
+    format!("{figures}\n\n<sub>{}{link}</sub>", origin.sentence())
+}
+
 /// Replaces the text between the markers of a scenario in `docs/performance.md`.
 pub(crate) fn update_performance(store: &Store, scenario: &str, figures: &str) -> Done {
-    let (command, Store { commit, machine, .. }) = (store.command(scenario), store);
-    let block = format!("{figures}\n\nMeasured by `{command}` at commit {commit} on {machine}.");
+    let block = with_origin(scenario, figures, &store.origin(scenario));
     update_page(store, "docs/performance.md", scenario, &block)
 }
 
 /// Replaces the text between the markers of a scenario in a page.
 pub(crate) fn update_page(store: &Store, page: &str, scenario: &str, block: &str) -> Done {
     let path = store.root.join(page);
-    let text = replace_block(&steps::read(&path)?, scenario, block);
-    write(&path, &text.ok_or_else(|| format!("{page} has no markers for {scenario}"))?)
+    write(&path, &replace_block(&steps::read(&path)?, scenario, block)?)
 }
 
-fn replace_block(page: &str, scenario: &str, block: &str) -> Option<String> {
+pub(crate) fn replace_block(page: &str, scenario: &str, block: &str) -> Result<String, String> {
     let (start, end) = (format!("<!-- results {scenario} -->"), "<!-- end -->");
-    let (before, rest) = page.split_once(&start)?;
-    let (_, after) = rest.split_once(end)?;
-    Some(format!("{before}{start}\n\n{block}\n\n{end}{after}"))
+    let missing = || format!("a page lacks the markers {start} and {end}");
+    let (before, rest) = page.split_once(&start).ok_or_else(missing)?;
+    let (_, after) = rest.split_once(end).ok_or_else(missing)?;
+    Ok(format!("{before}{start}\n\n{block}\n\n{end}{after}"))
 }
 
 pub(crate) fn update_index(store: &Store) -> Done {
@@ -58,7 +65,7 @@ mod tests {
     fn replace_block_changes_only_the_text_between_the_named_scenarios_markers() {
         let page = "<!-- results a -->1<!-- end -->\n<!-- results b -->2<!-- end -->\nrest";
         let expected = page.replace('2', "\n\nnew\n\n");
-        assert_eq!(replace_block(page, "b", "new"), Some(expected));
-        assert_eq!(replace_block(page, "c", "new"), None);
+        assert_eq!(replace_block(page, "b", "new"), Ok(expected));
+        assert!(replace_block(page, "c", "new").is_err());
     }
 }

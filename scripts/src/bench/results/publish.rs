@@ -1,33 +1,50 @@
 //! `cargo xtask results`: runs the selected scenarios and regenerates the pages that show them.
 
 use crate::bench::comparison::fairness::ROUNDS_MIN;
-use crate::bench::comparison::suites::{ONE_NODE, THREE_NODES};
+use crate::bench::comparison::suites::SUITES;
 use crate::bench::results::store::{ROUNDS_DEFAULT, Store};
-use crate::bench::results::{measurements, pages, plans};
+use crate::bench::results::{comparisons, measurements, origin, pages, plans};
 use crate::support::steps::{self, Done, program};
 use std::time::Instant;
 
-/// The name and function of each published benchmark scenario, in the order in which `cargo xtask
-/// results all` runs them. Marker comments in `docs/performance.md` delimit each scenario's
-/// figures.
-const SCENARIOS: [(&str, fn(&Store) -> Done); 12] = [
+/// The published scenarios that have a function of their own.
+const MEASURED: [(&str, fn(&Store) -> Done); 5] = [
     ("default", measurements::headline),
-    ("kafka", |store| measurements::comparison(store, "kafka", &ONE_NODE)),
-    ("replicas", |store| measurements::comparison(store, "replicas", &THREE_NODES)),
     ("plans", plans::run),
     ("failover", measurements::failover),
     ("restart", measurements::restart),
     ("selftest", measurements::selftest),
-    ("latency", |store| measurements::printed(store, "latency")),
-    ("reads", |store| measurements::printed(store, "reads")),
-    ("bucket", |store| measurements::printed(store, "bucket")),
-    ("tiered", |store| measurements::printed(store, "tiered")),
-    ("quotas", |store| measurements::printed(store, "quotas")),
 ];
+/// The published scenarios of `cargo xtask bench` that print a table, and the subject of each.
+const PRINTED: [(&str, &str); 6] = [
+    ("latency", "The produce latency beside that of the disk alone."),
+    ("reads", "The CPU time of each way to send a segment."),
+    ("bucket", "Replication through the bucket beside direct replication."),
+    ("bucket-topics", "Replication of many small topics through the bucket."),
+    ("tiered", "The cost of uploads and of cold reads."),
+    ("quotas", "The cost of quotas, and their effect on another tenant."),
+];
+
+type Scenario = (&'static str, Box<dyn Fn(&Store) -> Done>);
+
+/// Every published scenario. Marker comments in `docs/performance.md` delimit its figures.
+fn scenarios() -> Vec<Scenario> {
+    let mut all: Vec<Scenario> = Vec::new();
+    for (name, measure) in MEASURED {
+        all.push((name, Box::new(measure)));
+    }
+    for suite in SUITES {
+        all.push((suite.name, Box::new(move |store| comparisons::measure(store, suite))));
+    }
+    for (name, subject) in PRINTED {
+        all.push((name, Box::new(move |store| measurements::printed(store, name, subject))));
+    }
+    all
+}
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// The scenarios to measure; `cargo xtask bench` runs those that are not published
+    /// The scenarios to measure; pages only renders the stored comparisons again
     #[arg(required = true, value_parser = names())]
     names: Vec<String>,
     /// The number of rounds of the scenarios that have rounds; at least 3
@@ -41,12 +58,16 @@ pub(crate) struct Options {
 impl Options {
     /// Whether a chosen scenario runs Apache Kafka.
     pub(crate) fn needs_kafka(&self) -> bool {
-        self.names.iter().any(|name| ["all", "kafka", "replicas", "plans"].contains(&&**name))
+        self.selects("plans") || SUITES.iter().any(|suite| self.selects(suite.name))
+    }
+
+    pub(crate) fn selects(&self, name: &str) -> bool {
+        self.names.iter().any(|given| given == name || given == "all")
     }
 }
 
 fn names() -> Vec<&'static str> {
-    std::iter::once("all").chain(SCENARIOS.map(|(name, _)| name)).collect()
+    ["all", "pages"].into_iter().chain(scenarios().into_iter().map(|(name, _)| name)).collect()
 }
 
 /// Measures the selected benchmark scenarios, and regenerates the index pages of `results/`. A
@@ -55,11 +76,13 @@ pub(crate) fn run(options: &Options) -> Done {
     if options.rounds < ROUNDS_MIN {
         return Err(format!("published results need --rounds {ROUNDS_MIN} or more"));
     }
+    if !options.trial && options.names != ["pages"] {
+        origin::require_committed_sources()?;
+    }
     let store = Store::open(options.rounds, options.trial)?;
-    steps::build_released_packages(&["weir", "loadgen"])?;
-    let is_selected = |name| options.names.iter().any(|given| given == name || given == "all");
+    steps::build_released()?;
     let mut failures = Vec::new();
-    for (name, measure) in SCENARIOS.into_iter().filter(|(name, _)| is_selected(*name)) {
+    for (name, measure) in scenarios().into_iter().filter(|(name, _)| options.selects(name)) {
         println!("==> results {name}");
         let started = Instant::now();
         let measured = steps::output("sync", &[]).and_then(|_| measure(&store));
@@ -68,6 +91,9 @@ pub(crate) fn run(options: &Options) -> Done {
             println!("==> results {name} failed: {reason}");
             failures.push(format!("{name}: {reason}"));
         }
+    }
+    if options.selects("pages") {
+        failures.extend(SUITES.iter().filter_map(|suite| comparisons::render(&store, suite).err()));
     }
     let (loadgen, dir) = (program("loadgen"), store.root.join("results"));
     let indexed = pages::update_index(&store)
@@ -83,7 +109,7 @@ mod tests {
     #[test]
     fn every_scenario_has_markers_in_the_performance_page() {
         let page = steps::read(&steps::top().join("docs/performance.md")).unwrap();
-        for (name, _) in SCENARIOS {
+        for (name, _) in scenarios() {
             assert!(page.contains(&format!("<!-- results {name} -->")), "{name}");
         }
     }
