@@ -1,12 +1,15 @@
 //! Draws a `comparison.json` as bar charts: two systems, measured in several rounds per load.
 //!
-//! The first system is the one under evaluation. Every figure in which it is worse appears outside
-//! the collapsed sections, so a reader cannot see its advantages without its disadvantages.
+//! The first system is the one under evaluation. Every figure in which it is worse is as visible
+//! as the main metric, so a reader cannot see its advantages without its disadvantages.
 
+use super::readme;
 use crate::numbers::{counted, thousands};
 use crate::report::charts::escape;
+use crate::report::html;
 use crate::statistics::median;
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
 use std::fmt::Write as _;
 
 /// The metric whose charts are always visible.
@@ -16,11 +19,18 @@ const MAIN_METRIC: &str = "Broker CPU";
 const DIFFERENCE_MIN: f64 = 1.05;
 const MEDIAN_MIN: f64 = 0.005;
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 pub(super) struct Comparison {
     title: String,
     sides: [String; 2],
+    /// The cells of a table for the top of the page. The first row is the header.
+    #[serde(default, deserialize_with = "if_well_formed")]
+    summary: Vec<Vec<String>>,
+    #[serde(default, deserialize_with = "if_well_formed")]
+    version: Option<String>,
     commit: Option<String>,
+    #[serde(default, deserialize_with = "if_well_formed")]
+    sources: Option<String>,
     machine: Option<String>,
     command: Option<String>,
     #[serde(default)]
@@ -38,8 +48,18 @@ struct Row {
     lower_is_better: bool,
     /// False if the sides did different work, for example because one missed the rate.
     comparable: bool,
+    /// The reason why the sides are not comparable.
+    #[serde(default, deserialize_with = "if_well_formed")]
+    caveat: Option<String>,
     /// The value of each round, per side. A round without a value is null.
     values: [Vec<Option<f64>>; 2],
+}
+
+/// Reads a key that 0.2.0 ignored, and that a user's file may therefore have with another type.
+fn if_well_formed<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(
+    input: D,
+) -> Result<T, D::Error> {
+    Ok(serde_json::from_value(Deserialize::deserialize(input)?).unwrap_or_default())
 }
 
 /// How the first of the two compared systems does against the second in one metric.
@@ -108,7 +128,9 @@ impl Row {
             Standing::Better => format!("{subject} is better: {ratio}{rounds}"),
             Standing::Worse => format!("{subject} is worse: {ratio}{rounds}"),
             Standing::Unclear => format!("No clear difference; {subject}'s median is {ratio}"),
-            Standing::NotComparable => "Not comparable; see the notes".to_owned(),
+            Standing::NotComparable => {
+                format!("Not comparable: {}", self.caveat.as_deref().unwrap_or("see the notes"))
+            }
         }
     }
 
@@ -163,14 +185,23 @@ fn number(value: f64) -> String {
 }
 
 impl Comparison {
+    pub(super) fn summary(&self) -> Option<String> {
+        let (head, rows) = self.summary.split_first()?;
+        let table = html::table(&head.iter().map(String::as_str).collect::<Vec<_>>(), rows);
+        Some(format!("<div class=\"summary\">{table}</div>{}", self.origin()))
+    }
+
+    pub(super) fn title(&self) -> String {
+        escape(&self.title)
+    }
+
     pub(super) fn html(&self) -> String {
         let subject = escape(&self.sides[0]);
         let all: Vec<&Row> = self.rows.iter().collect();
         let mut out = format!(
-            "<h3>{}</h3><p class=\"verdict neutral\">{subject} against {}, {}: {}.</p>\
+            "<p class=\"verdict neutral\">{subject} against {}, {}: {}.</p>\
              <p class=\"lead\">A bar is the median of the rounds, and its whisker runs from the \
              lowest round to the highest. Each chart has its own scale, which starts at zero.</p>",
-            escape(&self.title),
             escape(&self.sides[1]),
             counted(all.len() as f64, "figure"),
             tally(&all)
@@ -199,7 +230,8 @@ impl Comparison {
                     write!(out, "<details><summary>{metric}: {tally}</summary>{charts}</details>");
             }
         }
-        out + &self.provenance()
+        let notes = self.notes.iter().map(|note| format!("<li>{}</li>", readme::inline(note)));
+        out + &format!("<ul>{}</ul>{}", notes.collect::<String>(), self.origin())
     }
 
     fn charts(&self, rows: &[&Row]) -> String {
@@ -207,14 +239,15 @@ impl Comparison {
         format!("<div class=\"grid2\">{charts}</div>")
     }
 
-    fn provenance(&self) -> String {
-        let mut out = "<ul>".to_owned();
-        for note in &self.notes {
-            let _ = write!(out, "<li>{}</li>", escape(note));
-        }
-        out += "</ul><p class=\"lead\">";
-        let facts =
-            [("Command", &self.command), ("Commit", &self.commit), ("Machine", &self.machine)];
+    fn origin(&self) -> String {
+        let mut out = "<p class=\"lead\">".to_owned();
+        let facts = [
+            ("Command", &self.command),
+            ("Version", &self.version),
+            ("Commit", &self.commit),
+            ("Sources", &self.sources),
+            ("Machine", &self.machine),
+        ];
         for (name, value) in facts {
             out.extend(value.as_ref().map(|value| format!("{name}: {}. ", escape(value))));
         }
@@ -263,17 +296,13 @@ mod tests {
     #[test]
     fn a_metric_in_which_weir_is_worse_is_shown_outside_the_collapsed_html_sections() {
         let comparison = Comparison {
-            title: String::new(),
             sides: ["Weir", "Kafka"].map(str::to_owned),
-            commit: None,
-            machine: None,
-            command: None,
-            notes: Vec::new(),
             rows: vec![
                 row(MAIN_METRIC, true, &json!([[1, 1], [2, 2]])),
                 row("p99", true, &json!([[6, 6], [2, 2]])),
                 row("errors", true, &json!([[0], [0]])),
             ],
+            ..Comparison::default()
         };
         let html = comparison.html();
         let visible = html.split("<details>").next().unwrap();

@@ -21,6 +21,7 @@ pub(super) struct Folder {
     pub(super) name: String,
     pub(super) readme: Option<String>,
     has_report: bool,
+    has_chart: bool,
 }
 
 pub(super) struct Run {
@@ -48,6 +49,15 @@ impl Folder {
         if !self.has_report {
             return escape(&self.name);
         }
+        format!("<a href=\"{}/report.html\">{}</a>", self.url(), escape(&self.name))
+    }
+
+    /// The folder's chart.svg as an image, in which a browser runs no script. `title` is HTML.
+    pub(super) fn chart(&self, title: &str) -> Option<String> {
+        self.has_chart.then(|| format!("<img src=\"{}/chart.svg\" alt=\"{title}\">", self.url()))
+    }
+
+    fn url(&self) -> String {
         let mut url = String::new();
         for byte in self.name.bytes() {
             if byte.is_ascii_alphanumeric() || b"/-_.".contains(&byte) {
@@ -56,7 +66,7 @@ impl Folder {
                 let _ = write!(url, "%{byte:02X}");
             }
         }
-        format!("<a href=\"{url}/report.html\">{}</a>", escape(&self.name))
+        url
     }
 }
 
@@ -81,7 +91,12 @@ impl Inventory {
         let has = |file: &str| dir.join(file).is_file();
         let readme = std::fs::read(dir.join("README.md")).ok().filter(|_| depth > 0);
         let readme = readme.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        let folder = Folder { name: name.to_owned(), readme, has_report: has("report.html") };
+        let folder = Folder {
+            name: name.to_owned(),
+            readme,
+            has_report: has("report.html"),
+            has_chart: has("chart.svg"),
+        };
         if has("comparison.json") {
             let comparison = self.keep(read_json(&dir.join("comparison.json"), "weir-comparison"));
             self.comparisons.extend(comparison.map(|comparison| (folder, comparison)));

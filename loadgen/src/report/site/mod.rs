@@ -19,12 +19,12 @@ use folders::{Folder, Inventory, Run};
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-/// The name of the folder whose run is shown at the top of the index page. If there is no such
-/// folder, the newest run is shown there.
+/// The name of the folder whose run the index page shows in detail. If there is no such folder, the
+/// page shows the newest run.
 const HEADLINE: &str = "default";
 
 const STYLE: &str = "<style>a{color:light-dark(#0067a3,#56b4e9)}nav a{margin-right:1em;display:inline-block}\
-h3{margin:1.4em 0 .3em}h4{margin:1.2em 0 .3em}\
+img{max-width:100%}.summary{font-size:.87em}.summary :is(th,td){text-align:left}h3{margin:1.4em 0 .3em}h4{margin:1.2em 0 .3em}\
 .grid2{display:grid;grid-template-columns:repeat(auto-fill,minmax(min(100%,330px),1fr));gap:.7em;margin:.6em 0}\
 .grid2>div{background:var(--tint);border-radius:6px;padding:.6em .8em;min-width:0}.grid2 p{margin:.2em 0}\
 .grid2 small{color:var(--soft)}.grid2 .warning{color:light-dark(#a84300,#f0a060)}\
@@ -66,13 +66,19 @@ fn page(inventory: &Inventory) -> String {
     let others: Vec<&Run> =
         runs.iter().filter(|run| named.is_none_or(|named| !std::ptr::eq(*run, named))).collect();
     let unreadable = inventory.unreadable.iter().map(|why| html::verdict(false, why));
+    let summary: String =
+        inventory.comparisons.iter().filter_map(|(_, one)| one.summary()).collect();
+    let comparisons =
+        inventory.comparisons.iter().map(|one| comparison_section(one, !summary.is_empty()));
+    let comparisons: String = comparisons.collect();
     let sections = [
+        ("Summary", summary),
+        ("Capacity plans", plans::section(&inventory.plans)),
         (
             if named.is_some() { "Headline run" } else { "Latest run" },
             headline.map(headline_run).unwrap_or_default(),
         ),
-        ("Comparisons", inventory.comparisons.iter().map(comparison_section).collect()),
-        ("Capacity plans", plans::section(&inventory.plans)),
+        ("Comparisons", comparisons),
         ("Other results", inventory.others.iter().map(other_result).collect()),
         ("Single runs", runs::section(&others)),
         ("Trends", trends::section(runs)),
@@ -104,9 +110,18 @@ fn headline_run(run: &Run) -> String {
     )
 }
 
-fn comparison_section((folder, comparison): &(Folder, comparison::Comparison)) -> String {
+/// Below a summary, the bars of the single figures are collapsed, the better and the worse alike.
+fn comparison_section(
+    (folder, comparison): &(Folder, comparison::Comparison),
+    has_summary: bool,
+) -> String {
     let text = folder.readme.as_deref().map(|text| readme::details("All figures as tables", text));
-    comparison.html() + &text.unwrap_or_default()
+    let (title, mut bars) = (comparison.title(), comparison.html());
+    if has_summary {
+        bars = format!("<details><summary>All figures as bars</summary>{bars}</details>");
+    }
+    let chart = folder.chart(&title).unwrap_or_default();
+    format!("<h3>{title}</h3>{chart}{bars}{}", text.unwrap_or_default())
 }
 
 /// Renders the index entry of an experiment with its runs, or of a folder that has only a
@@ -148,9 +163,9 @@ mod tests {
     }
 
     #[test]
-    fn index_shows_the_headline_run_first_lists_every_folder_and_links_only_to_reports() {
-        let comparison =
-            r#"{"format":"weir-comparison","title":"A<b>","sides":["W","K"],"rows":[]}"#;
+    fn index_starts_with_the_summary_and_the_plans_lists_every_folder_and_links_only_to_reports() {
+        let comparison = r#"{"format":"weir-comparison","title":"A<b>","sides":["W","K"],"rows":[],
+            "version":1,"summary":[["Figure"],["<i>CPU"]]}"#;
         let page = page_of(&[
             ("a #1/result.json", &run_json()),
             ("a #1/report.html", ""),
@@ -158,12 +173,21 @@ mod tests {
             ("broken/result.json", "{"),
             ("default/result.json", &run_json()),
             ("idle/README.md", "# idle\n\nAn idle broker uses <1 % CPU."),
+            ("kafka/chart.svg", ""),
             ("kafka/comparison.json", comparison),
             ("plan-small/plan.json", r#"{"format":"weir-loadgen-plan","brokers":7.0}"#),
             ("plan-small/report.html", ""),
         ]);
-        let order =
-            ["id=\"headline-run", "A&lt;b&gt;", "7 brokers", "uses &lt;1 %", "bare", "broken"];
+        let order = [
+            "&lt;i&gt;CPU",
+            "7 brokers",
+            "id=\"headline-run",
+            "A&lt;b&gt;",
+            "kafka/chart.svg",
+            "uses &lt;1 %",
+            "bare",
+            "broken",
+        ];
         let places = order.map(|text| page.find(text).unwrap_or_else(|| panic!("{text}: {page}")));
         assert!(places.is_sorted(), "{page}");
         let links = page.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next());

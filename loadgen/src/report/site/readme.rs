@@ -89,7 +89,7 @@ fn table(lines: &[&str]) -> String {
 }
 
 /// Renders the code spans and bold text of Markdown as HTML, and reduces links to their labels.
-fn inline(text: &str) -> String {
+pub(super) fn inline(text: &str) -> String {
     let bold = |text: &str| alternate(&without_links(text), "**", "b", &escape);
     alternate(text, "`", "code", &bold)
 }
