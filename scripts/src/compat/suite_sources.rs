@@ -9,6 +9,9 @@ use testkit::Command;
 /// Each suite's package and version, the tests that must pass, and the exclusions.
 pub(crate) const LIST: &str = "engine/testing/system/compat/suites.toml";
 
+/// The broker version that kafka-python's tests assume: the newest that this client can infer.
+pub(crate) const KAFKA_PYTHON_BROKER: &str = "4.3.0";
+
 const SERVICE: &str = "class ExternalService:\n    def __init__(self, host, port):\n        \
                        self.host, self.port = host, port\n    def open(self): pass\n    \
                        def close(self): pass\n    def stop(self): pass\n    \
@@ -64,7 +67,7 @@ fn unpack_kafka_python(home: &Path, version: &str, source: &Path) -> Done {
     install::download(home, &python::PYTEST.interpreter()?, &pip)?;
     // Create empty server directories: the package has no server fixtures, and Weir is the broker.
     for dir in ["kafka-bin", "resources"] {
-        steps::write(&source.join("servers/4.1.0").join(dir).join(".keep"), "")?;
+        steps::write(&source.join(format!("servers/{KAFKA_PYTHON_BROKER}/{dir}/.keep")), "")?;
     }
     let archive = format!("../kafka_python-{version}.tar.gz");
     at(source, "tar", &["xzf", &archive, "--strip-components=1"])?;

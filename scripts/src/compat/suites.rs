@@ -405,8 +405,7 @@ fn pytest(python: &str, source: &Path) -> Command {
         .args(["-k", "5", "1200", python, "-B", "-m", "pytest", "-v", "-W", "ignore"])
         .args(["--timeout=90", "--timeout-method=signal", "--tb=short", "-p", "no:cacheprovider"])
         .current_dir(source)
-        // The newest version that this client can infer.
-        .env("KAFKA_VERSION", "4.3.0")
+        .env("KAFKA_VERSION", suite_sources::KAFKA_PYTHON_BROKER)
         .env("PYTHONPATH", format!(".:{}", top().join("scripts/tests").display()))
         .stdin(Stdio::null());
     command
