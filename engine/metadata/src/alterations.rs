@@ -5,6 +5,7 @@ use crate::changes::Refusal;
 use crate::client_metrics;
 use crate::effective_config::{EffectiveConfig, SettingValues};
 use crate::group_settings;
+use crate::kafka_settings::KAFKA_SETTINGS;
 use crate::topic_settings::{self, Kind, TopicSetting};
 use model::{ErrorCode, ids};
 use std::collections::BTreeSet;
@@ -77,11 +78,18 @@ pub fn read_setting(resource_type: i8, name: &str, value: &str) -> Result<String
         RESOURCE_CLIENT_METRICS => client_metrics::read(name, value),
         _ => topic_settings::read(name, value),
     };
-    // Kafka reports an unknown setting of a subscription, or an interval out of range, as an invalid
-    // request.
-    let is_of_request = resource_type == RESOURCE_CLIENT_METRICS
-        && (client_metrics::setting(name).is_err()
-            || value.trim().parse::<i32>().is_ok() && name == "interval.ms");
+    // Kafka reports these as an invalid request: a read-only broker setting, and a subscription's
+    // unknown setting or interval out of range.
+    let is_of_request = match resource_type {
+        RESOURCE_BROKER => {
+            KAFKA_SETTINGS.contains_key(name) && broker_settings::setting(name).is_err()
+        }
+        RESOURCE_CLIENT_METRICS => {
+            client_metrics::setting(name).is_err()
+                || value.trim().parse::<i32>().is_ok() && name == "interval.ms"
+        }
+        _ => false,
+    };
     let error = if is_of_request { ErrorCode::InvalidRequest } else { ErrorCode::InvalidConfig };
     read.map_err(|why| (error, why))
 }
@@ -267,4 +275,18 @@ pub fn apply(
     let value = read_setting(resource_type, name, &value)?;
     set.insert(name.clone(), value);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changing_a_read_only_broker_setting_is_an_invalid_request() {
+        let error = |resource_type, name| read_setting(resource_type, name, "x").unwrap_err().0;
+        for name in ["log.dirs", "log.retention.hours"] {
+            assert_eq!(error(RESOURCE_BROKER, name), ErrorCode::InvalidRequest, "{name}");
+            assert_eq!(error(RESOURCE_TOPIC, name), ErrorCode::InvalidConfig, "{name}");
+        }
+    }
 }
