@@ -167,6 +167,10 @@ fn run_cases(
         let message = String::from_utf8_lossy(&output.stdout).into_owned()
             + "\n"
             + &String::from_utf8_lossy(&output.stderr);
+        // A missing tool fails alike on both brokers, which would count as agreement.
+        if message.contains("ClassNotFoundException") {
+            return Err(format!("{CASES}: {}: {}", case.name, message.trim()));
+        }
         let mut lines = normalized_lines(&message, &patterns);
         lines.insert(format!("exit code {}", output.status.code().unwrap_or(-1)));
         found.insert(case.name.clone(), lines);
