@@ -61,14 +61,18 @@ def loadgen_lines(release, site):
         # The release accepted a line if it got as far as connecting.
         return run(old, line, ()).returncode == UNREACHABLE
 
-    candidates = options + pairs
+    def refusal(line):
+        """A release without --dry-run is slow to accept a line, so it gets only the refused ones."""
+        done = run(LOADGEN, line)
+        return (line, done) if done.returncode and is_accepted(line) else None
+
     with ThreadPoolExecutor(4) as pool:
-        accepted = list(itertools.compress(candidates, pool.map(is_accepted, candidates)))
-    runs = [(line, run(LOADGEN, line)) for line in accepted]
+        accepted = sum(pool.map(is_accepted, options))
+        runs = list(filter(None, pool.map(refusal, options + pairs)))
     # The first releases start their experiments despite --dry-run, so these are not tried on them.
     runs += [(line, run(LOADGEN, line, env=None)) for line in lines("loadgen_experiments.txt")]
     refusals = [(line, done.stderr) for line, done in runs if done.returncode]
-    assert_no_break(refusals, len(accepted), 1000)
+    assert_no_break(refusals, accepted, 45)
 
 
 def weir_lines(release, site):
