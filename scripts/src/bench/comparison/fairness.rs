@@ -138,7 +138,7 @@ pub(crate) fn measure(
 ) -> Result<Outcome, String> {
     let mut outcome = Outcome::default();
     'rates: for halvings in 0..=HALVINGS_MAX {
-        outcome.rate = rate >> halvings;
+        outcome = Outcome { rate: rate >> halvings, ..Outcome::default() };
         for side in [1, 0] {
             let state = warm_up(|| run(side, outcome.rate, Phase::WarmUp))?;
             outcome.is_level[side] = state == WarmUp::Level;
@@ -146,8 +146,19 @@ pub(crate) fn measure(
                 continue 'rates;
             }
         }
-        break;
+        run_rounds(&mut outcome, rounds, &mut run)?;
+        if outcome.is_sustained(0) && outcome.is_sustained(1) {
+            break;
+        }
     }
+    Ok(outcome)
+}
+
+fn run_rounds(
+    outcome: &mut Outcome,
+    rounds: usize,
+    mut run: impl FnMut(usize, u64, Phase) -> Result<Window, String>,
+) -> Result<(), String> {
     let mut repeats = 0;
     while outcome.windows[0].len() < rounds {
         let [first, second] = order(outcome.windows[0].len());
@@ -165,7 +176,7 @@ pub(crate) fn measure(
             }
         }
     }
-    Ok(outcome)
+    Ok(())
 }
 
 /// Measures one step of a rising rate, after one window of warm-up. No round is repeated. A side
@@ -240,6 +251,13 @@ mod tests {
                 assert_eq!(costs, [1.0 + side as f64; 3]);
             }
         }
+    }
+
+    #[test]
+    fn rate_that_only_the_short_warm_up_sustains_is_halved() {
+        let run = |_, rate, phase| window(1.0, phase == Phase::WarmUp || rate <= 50);
+        let outcome = measure(100, 3, run).unwrap();
+        assert_eq!((outcome.rate, outcome.repeated, outcome.is_sustained(1)), (50, [0; 2], true));
     }
 
     #[test]

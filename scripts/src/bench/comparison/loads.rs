@@ -101,7 +101,7 @@ pub(crate) const DEFAULT: Load = Load {
 };
 /// A rate that leaves two cores idle time, and that Kafka can sustain with fsync.
 pub(crate) const LIGHT: Load =
-    Load { name: "light", rate: 10_000, drivers: &[Driver::Java, Driver::Loadgen], ..DEFAULT };
+    Load { name: "light", rate: 5_000, drivers: &[Driver::Java, Driver::Loadgen], ..DEFAULT };
 pub(crate) const WITH_FSYNC: Load =
     Load { name: "fsync", title: "Both with fsync", fsync: Fsync::Both, ..LIGHT };
 pub(crate) const WITHOUT_FSYNC: Load =

@@ -174,8 +174,11 @@ impl Run<'_> {
                     run.warm_up_jvm(load, driver, 3)?;
                 }
                 let outcome = fairness::measure(load.rate, rounds, |side, rate, phase| {
-                    if has_floor && (side, phase) == (KAFKA, Phase::Round) {
-                        run.comparison.floor.push(floor(rate, round_ms)?);
+                    match (has_floor, side, phase) {
+                        // A warm-up starts another rate, which has another floor.
+                        (true, _, Phase::WarmUp) => run.comparison.floor.clear(),
+                        (true, KAFKA, _) => run.comparison.floor.push(floor(rate, round_ms)?),
+                        _ => {}
                     }
                     let duration_ms = if phase == Phase::Round { round_ms } else { WINDOW_MS };
                     run.window(side, driver, &Load { rate, ..*load }, duration_ms)
