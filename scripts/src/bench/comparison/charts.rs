@@ -45,14 +45,13 @@ fn document(height: f64, body: &str) -> String {
 /// Bars of the CPU time and the median latency, for each choice of durability.
 pub(crate) fn durability(comparison: &Comparison) -> Result<String, String> {
     const BAR: &str = "stroke-width='14'";
-    const PALE: &str = "stroke-width='14' stroke-opacity='.3'";
     let mut body = String::new();
     for (left, metric) in [(230.0, Metric::CPU), (530.0, Metric::P50)] {
         let rows =
             [LIGHT, WITH_FSYNC, WITHOUT_FSYNC].map(|load| long_row(comparison, metric, &load));
         let rows = rows.into_iter().collect::<Result<Vec<&Row>, _>>()?;
-        let scale = 240.0
-            / Spread::of(&rows.iter().flat_map(|row| row.values.concat()).collect::<Vec<_>>()).max;
+        let drawn = rows.iter().filter(|row| row.comparable).flat_map(|row| row.values.concat());
+        let scale = 240.0 / drawn.fold(f64::MIN_POSITIVE, f64::max);
         body += &text((left, 20.0), TITLE, &format!("{}, {}", metric.name, metric.unit));
         for (row, top) in rows.into_iter().zip([40.0, 82.0, 124.0]) {
             if metric == Metric::CPU {
@@ -64,13 +63,17 @@ pub(crate) fn durability(comparison: &Comparison) -> Result<String, String> {
             for ((spread, colour), y) in
                 row.spreads().into_iter().zip(COLOURS).zip([top, top + 16.0])
             {
-                let Some(Spread { median, min, max }) = spread else { continue };
-                body += &line(
-                    (left, y),
-                    (left + scale * median, y),
-                    colour,
-                    if row.comparable { BAR } else { PALE },
-                );
+                let Some(spread @ Spread { median, min, max }) = spread else { continue };
+                // Two bars would show the ratio that the tables withhold.
+                if !row.comparable {
+                    body += &text(
+                        (left, y + 4.0),
+                        &format!("fill='{colour}'"),
+                        &format!("{spread}, not compared"),
+                    );
+                    continue;
+                }
+                body += &line((left, y), (left + scale * median, y), colour, BAR);
                 body += &line((left + scale * min, y), (left + scale * max, y), INK, "");
                 body += &text((left + scale * max + 6.0, y + 4.0), "", &figure(median));
             }
@@ -80,12 +83,7 @@ pub(crate) fn durability(comparison: &Comparison) -> Result<String, String> {
         body += &(line((x, 170.0), (x + 14.0, 170.0), colour, BAR)
             + &text((x + 19.0, 174.0), "", name));
     }
-    let pale = if body.contains(PALE) { " Pale bars are not comparable." } else { "" };
-    body += &text(
-        (230.0, 174.0),
-        "",
-        &format!("Shorter is better. Lines show the range of the rounds.{pale}"),
-    );
+    body += &text((260.0, 174.0), "", "Shorter is better. Lines show the range of the rounds.");
     Ok(document(188.0, &body))
 }
 
