@@ -93,7 +93,8 @@ pub(crate) fn run(options: &Options) -> Done {
         }
     }
     if options.selects("pages") {
-        failures.extend(SUITES.iter().filter_map(|suite| comparisons::render(&store, suite).err()));
+        let stored = SUITES.iter().filter(|suite| store.dir(suite.name).exists());
+        failures.extend(stored.filter_map(|suite| comparisons::render(&store, suite).err()));
     }
     let (loadgen, dir) = (program("loadgen"), store.root.join("results"));
     let indexed = pages::update_index(&store)
