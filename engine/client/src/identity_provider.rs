@@ -88,7 +88,7 @@ pub struct KeySetSource {
 
 enum Location {
     File(PathBuf),
-    Http(HttpRequest),
+    Http(Box<HttpRequest>),
 }
 
 impl KeySetSource {
@@ -111,7 +111,7 @@ impl KeySetSource {
             (None, Some("http" | "https")) => {
                 let tls = ServiceTls::new(Service::IdentityProvider(login), &tls_settings(login));
                 let request = HttpRequest::get(url)?.response_bytes_max(KEY_SET_BYTES_MAX);
-                Location::Http(request.without_retries().through(proxies).with_tls(tls)?)
+                Location::Http(Box::new(request.without_retries().through(proxies).with_tls(tls)?))
             }
             _ => return Err("the URL must start with https://, http:// or file:".to_owned()),
         };
