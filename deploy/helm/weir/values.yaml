@@ -10,6 +10,9 @@ brokersAreDrained: false
 # The changes that you accept although they can weaken security or interrupt clients. A refused upgrade
 # prints the entries, as VALUE@REVISION. An entry applies only to that revision of the release.
 confirmChanges: []
+# Whether an upgrade inspects the pods and accounts, and tries the new values in a pod. Helm's user needs permissions
+# for that. auto keeps the release's last choice: true for a new release, and false for one of a chart up to 0.2.0.
+checkPods: auto
 
 image:
   # Weir has no published image. Push yours to a registry that the cluster can reach.

@@ -1,9 +1,22 @@
 {{/* Reads the installed release from the API server. `helm template` finds none. */}}
 
 {{/*
+Prints "true" if the checks may use pods and accounts. Helm's user needed no such permission up to
+0.2.0, and a template can neither ask for its permissions nor survive a forbidden lookup.
+*/}}
+{{- define "weir.checksPods" -}}
+{{- if kindIs "bool" .Values.checkPods -}}
+  {{- if .Values.checkPods }}true{{ end -}}
+{{- else -}}
+  {{- $service := lookup "v1" "Service" .Release.Namespace (printf "%s-headless" (include "weir.name" .)) -}}
+  {{- if or (not $service) (eq (dig "metadata" "annotations" "weir/check-pods" "" $service) "true") }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
 Sets .installed, once for all templates:
   statefulSet  Empty if it was deleted.
-  pods         The nodes' pods.
+  pods         The nodes' pods, or none without weir.checksPods.
   templates    The StatefulSet's pod template and the pods. An upgrade must keep what they use.
   replicas     The number of brokers, also while the StatefulSet is scaled to 0.
   isRunning    Whether a pod exists or is about to be created.
@@ -16,7 +29,7 @@ Sets .installed, once for all templates:
   {{- $replicas := $wanted | default (dig "metadata" "annotations" "weir/replicas" 0 $statefulSet) -}}
   {{- $pods := list -}}
   {{- $ready := list -}}
-  {{- if or $statefulSet .Release.IsUpgrade -}}
+  {{- if and (or $statefulSet .Release.IsUpgrade) (include "weir.checksPods" .) -}}
     {{- range $pod := (lookup "v1" "Pod" .Release.Namespace "").items -}}
       {{- $ordinal := trimPrefix (printf "%s-" (include "weir.name" $)) .metadata.name -}}
       {{- if and (regexMatch `^\d+$` $ordinal) (dig "metadata" "labels" "weir/controllers" "" .) -}}
@@ -31,7 +44,7 @@ Sets .installed, once for all templates:
     {{- end -}}
   {{- end -}}
   {{- $templates := prepend $pods (dig "spec" "template" dict $statefulSet) | compact -}}
-  {{- $_ := set . "installed" (dict "statefulSet" $statefulSet "pods" $pods "templates" $templates "replicas" (int $replicas) "isRunning" (not (empty (or $wanted $pods))) "ready" $ready) -}}
+  {{- $_ := set . "installed" (dict "statefulSet" $statefulSet "pods" $pods "templates" $templates "replicas" (int $replicas) "isRunning" (not (empty (or $wanted $pods (dig "status" "replicas" 0 $statefulSet)))) "ready" $ready) -}}
 {{- end -}}
 {{- end -}}
 

@@ -43,7 +43,7 @@ Stop the cluster with `kubectl scale -n {{ .Release.Namespace }} statefulset/{{ 
 {{- end -}}
 
 {{- define "weir.upgrade.name" }}
-{{- if and .Release.IsUpgrade (not .installed.statefulSet) }}
+{{- if and .Release.IsUpgrade (not .installed.statefulSet) (include "weir.checksPods" .) }}
   {{- range (lookup "policy/v1" "PodDisruptionBudget" .Release.Namespace "").items }}
     {{- if and (include "weir.isOwned" (list . $.Release)) (ne .metadata.name (include "weir.name" $)) }}
       refuse fullnameOverride: a new name would replace the cluster with an empty one. Set fullnameOverride={{ .metadata.name }}, or install a new release and migrate to it.
@@ -150,13 +150,16 @@ Stop the cluster with `kubectl scale -n {{ .Release.Namespace }} statefulset/{{ 
 {{- $old := .old.spec.serviceAccountName | default "default" }}
 {{- $new := .new.spec.serviceAccountName }}
 {{- $account := .Values.serviceAccount | default dict }}
-{{- if not (or $account.create (has $new (list $old "default"))) }}
+{{- if and (include "weir.checksPods" .) (not (or $account.create (has $new (list $old "default")))) }}
   {{- if not (lookup "v1" "ServiceAccount" .Release.Namespace $new) }}
     confirm serviceAccount.name: the account {{ $new }} does not exist. Create it first, or confirm that this upgrade creates it.
   {{- end }}
 {{- end }}
 {{- if and (ne $old "default") (get .new.settings "weir.remote.storage.url") (not .new.env.AWS_ACCESS_KEY_ID) }}
-  {{- $annotations := lookup "v1" "ServiceAccount" .Release.Namespace $old | include "weir.appliedAnnotations" | fromJson }}
+  {{- $annotations := dict }}
+  {{- if $account.create }}
+    {{- $annotations = lookup "v1" "ServiceAccount" .Release.Namespace $old | include "weir.appliedAnnotations" | fromJson }}
+  {{- end }}
   {{- $kept := $account.annotations | default dict }}
   {{- if or (ne $old $new) (and $account.create (ne (toJson $kept) (merge $annotations $kept | toJson))) }}
     confirm serviceAccount: the brokers could lose the role with which they read tiered records. Restore the account and its annotations, or confirm that the new one has access.

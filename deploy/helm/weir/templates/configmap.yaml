@@ -1,9 +1,13 @@
 {{- include "weir.readInstalled" . }}
-{{- $mounted := dict }}
+{{- $status := .installed.statefulSet.status | default dict }}
+{{- /* Without the list of pods, any outdated or orphaned pod could be one that mounts it. */}}
+{{- $isMounted := and .Release.IsUpgrade (not (include "weir.checksPods" .)) (or (not $status) (lt (int $status.updatedReplicas) (int $status.replicas))) }}
 {{- range .installed.templates }}
-  {{- if not (or $mounted (dig "metadata" "annotations" "weir/start.sh" "" .)) }}
-    {{- $mounted = lookup "v1" "ConfigMap" $.Release.Namespace (include "weir.name" $) | dig "data" dict }}
-  {{- end }}
+  {{- $isMounted = or $isMounted (not (dig "metadata" "annotations" "weir/start.sh" "" .)) }}
+{{- end }}
+{{- $mounted := dict }}
+{{- if $isMounted }}
+  {{- $mounted = lookup "v1" "ConfigMap" .Release.Namespace (include "weir.name" .) | dig "data" dict }}
 {{- end }}
 # Only the pods of charts up to 0.2.0 mount this ConfigMap, and an upgrade that finds one leaves it unchanged.
 # `helm template` finds none, so the chart always has it: a tool would otherwise prune it under those pods.

@@ -28,8 +28,9 @@ def upgrade_from(release, commit, version, values):
     with Load(release).running(release.client("admin")) as load:
         assert "would lose authentication" in release.refusal({}, "-f", "small.json")
         # The earlier pods need their ConfigMap through any number of stalled upgrades.
-        for hours in ["7d", "8d"]:
-            release.upgrade({"settings": {"log.retention.hours": hours}}, "--no-hooks")
+        for hours, checks in [("7d", "auto"), ("8d", "auto"), ("9d", True)]:
+            stalling = {"settings": {"log.retention.hours": hours}, "checkPods": checks}
+            release.upgrade(stalling, "--no-hooks")
             release.until_logged(hours, "weir-2")
         assert release.get("configmap/weir")["data"] == files
         release.kill_container("weir-0")
@@ -87,7 +88,7 @@ def pod_of_d3aeaa57_restarts_after_a_sync_that_prunes(release):
     assert release.settle() == cluster_id
 
 
-def narrow_role_of_d3aeaa57_upgrades_with_the_documented_permissions(release):
+def narrow_role_of_d3aeaa57_upgrades_and_can_enable_the_pod_checks(release):
     image = {"repository": "weir-d3aeaa57", "tag": "0.2.0"}
     values = {"replicas": 1, "image": image, "serviceAccount": {"name": "brokers"}}
     kinds, user = "statefulsets,services,configmaps,secrets,pdb", "--kube-as-user=deployer"
@@ -97,9 +98,16 @@ def narrow_role_of_d3aeaa57_upgrades_with_the_documented_permissions(release):
     chart = released_chart(release, "d3aeaa57")
     cluster_id = release.install(values, chart).settle()
     release.check("helm", "upgrade", "weir", chart, "--reuse-values", user)
-    assert "forbidden" in release.refusal({}, "--reuse-values", user)
-    release.follow("Permissions of Helm's user", TOP / "docs/operations/upgrading.md")
+    for values in [{"image": {"repository": "weir", "tag": ""}}, {"minReadySeconds": 1}]:
+        assert release.upgrade(values, user).settle() == cluster_id
+        assert "checkPods=true" in release.run("helm", "get", "notes", "weir").stdout
+    release.kubectl("delete", "statefulset/weir", "--cascade=orphan")
     assert release.upgrade({}, user).settle() == cluster_id
+    assert "forbidden" in release.refusal({"checkPods": True}, "--reuse-values", user)
+    release.follow("Permissions of Helm's user", TOP / "docs/operations/kubernetes.md")
+    release.upgrade({"checkPods": True}, user)
+    invalid = {"checkPods": "auto", "settings": {"log.retention.hours": "7d"}}
+    assert "7d" in release.refusal(invalid, "--reuse-values", user)
 
 
 def store_keys_of_e4b4a877_move_into_a_secret(release):
@@ -193,7 +201,7 @@ SCENARIOS = [
     release_e4b4a877_upgrades_and_rolls_back,
     release_d3aeaa57_upgrades_and_rolls_back,
     pod_of_d3aeaa57_restarts_after_a_sync_that_prunes,
-    narrow_role_of_d3aeaa57_upgrades_with_the_documented_permissions,
+    narrow_role_of_d3aeaa57_upgrades_and_can_enable_the_pod_checks,
     accepted_values_roll_out_and_back,
     update_is_refused_while_another_pod_is_down,
     store_keys_of_e4b4a877_move_into_a_secret,
