@@ -87,6 +87,32 @@ fn plan_json_of_an_earlier_release_keeps_its_fixed_disk_its_measurements_and_its
 }
 
 #[test]
+fn plan_that_failed_the_validation_of_an_earlier_release_still_exits_with_4() {
+    let failures: [fn(&mut Value); 3] = [
+        |measured| measured["checked"]["miss"] = 0.6.into(),
+        |measured| measured["checked"] = Value::Null,
+        |measured| (0..4).for_each(|run| measured["runs"][run]["is_valid"] = false.into()),
+    ];
+    for fail in failures {
+        let mut stored: Value = std::fs::read_to_string(EARLIER).unwrap().parse().unwrap();
+        fail(&mut stored["measured"]);
+        let plan = Plan::of_json(&stored, "");
+        assert!(
+            plan.code == 4 && plan.markdown.contains("failed its validation"),
+            "{}",
+            plan.stdout
+        );
+        assert_eq!(Plan::of_json(&plan.json, "").code, 4);
+    }
+}
+
+#[test]
+fn need_that_rounds_to_its_limit_is_reported_as_higher() {
+    let stderr = Plan::of("--target-rate 500 --node-memory 2G").stderr;
+    assert!(stderr.contains("more than 2 GB and can use 2"), "{stderr}");
+}
+
+#[test]
 fn tiered_storage_is_sized_and_priced_beside_the_plan_without_it() {
     let fixed = "--target-rate 5MB --target-brokers 3 --price-store-gb-month 0.05";
     let [local, plan] = [false, true].map(|on| Plan::of(&format!("{fixed} --tiering={on}")));

@@ -215,6 +215,12 @@ impl Evidence {
         design: &Design<'_>,
     ) -> Result<&Validation, (String, bool)> {
         let Some(found) = self.validation.get(&design.software()) else {
+            if self.validation.is_empty() && self.measured.fails_earlier_validation() {
+                return Err((
+                    "the stored plan failed its validation; see --validate".to_owned(),
+                    true,
+                ));
+            }
             return Err(("it has not been run; see --validate".to_owned(), false));
         };
         let is_same = found.covers(design) && found.clients == args.client_flags();

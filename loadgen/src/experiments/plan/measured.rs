@@ -17,6 +17,8 @@ const BASELINE_NAMES: [&str; 4] = ["baseline", "light", "half", "three quarters"
 const RATE_REACHED: f64 = 0.97;
 /// A rate counts as reached only if this share of it was acknowledged during the run.
 const SUSTAINED: f64 = 0.9;
+/// Releases up to 0.2.0 rejected a plan whose CPU prediction had a larger relative error.
+const EARLIER_ERROR_MAX: f64 = 0.2;
 
 /// The work per second and the resource usage of all brokers in one run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -309,6 +311,14 @@ impl Measured {
         {
             self.calibration = Some(1.0);
         }
+    }
+
+    /// Whether 0.2.0 exits with 4 for a plan with these measurements.
+    pub(super) fn fails_earlier_validation(&self) -> bool {
+        let has_cpu = self.calibration.is_none() && self.runs.iter().any(|run| run.cores > 0.0);
+        let invalid = self.runs.iter().filter(|run| !run.is_valid).count();
+        self.checked.as_ref().map_or(has_cpu, |check| check.miss.abs() > EARLIER_ERROR_MAX)
+            || 4 * invalid > self.runs.len()
     }
 
     /// Any software other than Weir is modeled as Kafka.

@@ -155,6 +155,7 @@ impl<'o> Question<'o> {
                     (None, None) => "any number of brokers".to_owned(),
                 };
                 let [used, most] = [need.used, need.ceiling].map(figure);
+                let used = if used == most { format!("more than {used}") } else { used };
                 let (name, unit) = (need.resource, need.unit);
                 format!("the limit is {name}: with {brokers}, each needs {used} {unit} and can use {most}")
             }

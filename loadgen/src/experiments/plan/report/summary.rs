@@ -349,7 +349,7 @@ impl<'p> Plan<'p> {
         );
         warn(
             design.layout.bucket_replication,
-            "Replication through the bucket needs the producer settings below. Idempotent librdkafka producers with many partitions can wait much longer than estimated.",
+            "Replication through the bucket needs the plan's producer settings. Idempotent librdkafka producers with many partitions can wait much longer than estimated.",
         );
         warn(
             !measured.steps.is_empty()
