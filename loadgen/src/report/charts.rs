@@ -360,7 +360,10 @@ fn data(chart: &Chart<'_>, lines: &[Line]) -> String {
     places.sort_by(f64::total_cmp);
     places.dedup();
     for place in places {
-        let _ = write!(out, "<tr><th scope=\"row\">{}</th>", precise(place));
+        let is_percentile = matches!(chart.x_scale, Scale::Percentile);
+        let label =
+            if is_percentile { ((place * 1e6).round() / 1e6).to_string() } else { precise(place) };
+        let _ = write!(out, "<tr><th scope=\"row\">{label}</th>");
         for line in lines {
             let found = line.points.iter().find(|point| point.0 == place);
             let _ =
@@ -453,6 +456,13 @@ mod tests {
             (short(1_500_000.0), short(0.05), short(-20_000.0)),
             ("1.5M".into(), "0.05".into(), "-20k".into())
         );
+    }
+
+    #[test]
+    fn data_table_tells_high_percentiles_apart() {
+        let chart = Chart { x_scale: Scale::Percentile, ..Chart::new("", "", "") };
+        let table = data(&chart, &[Line::new("", vec![(99.96, 1.0), (99.999, 2.0)])]);
+        assert!(table.contains(">99.96<") && table.contains(">99.999<"), "{table}");
     }
 
     #[test]

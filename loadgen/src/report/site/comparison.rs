@@ -35,6 +35,9 @@ pub(super) struct Comparison {
     command: Option<String>,
     #[serde(default)]
     notes: Vec<String>,
+    /// One message for each load that has no rows because it failed.
+    #[serde(default, deserialize_with = "if_well_formed")]
+    failures: Vec<String>,
     rows: Vec<Row>,
 }
 
@@ -189,6 +192,10 @@ impl Comparison {
         let (head, rows) = self.summary.split_first()?;
         let table = html::table(&head.iter().map(String::as_str).collect::<Vec<_>>(), rows);
         Some(format!("<div class=\"summary\">{table}</div>{}", self.origin()))
+    }
+
+    pub(super) fn failures(&self) -> String {
+        self.failures.iter().map(|why| html::verdict(false, why)).collect()
     }
 
     pub(super) fn title(&self) -> String {

@@ -24,7 +24,8 @@ use std::path::PathBuf;
 const HEADLINE: &str = "default";
 
 const STYLE: &str = "<style>a{color:light-dark(#0067a3,#56b4e9)}nav a{margin-right:1em;display:inline-block}\
-img{max-width:100%}.summary{font-size:.87em}.summary :is(th,td){text-align:left}h3{margin:1.4em 0 .3em}h4{margin:1.2em 0 .3em}\
+img{max-width:100%}.summary{font-size:.87em}.summary :is(th,td){text-align:left}\
+.summary td:is(:nth-child(3),:nth-child(4)){white-space:nowrap}h3{margin:1.4em 0 .3em}h4{margin:1.2em 0 .3em}\
 .grid2{display:grid;grid-template-columns:repeat(auto-fill,minmax(min(100%,330px),1fr));gap:.7em;margin:.6em 0}\
 .grid2>div{background:var(--tint);border-radius:6px;padding:.6em .8em;min-width:0}.grid2 p{margin:.2em 0}\
 .grid2 small{color:var(--soft)}.grid2 .warning{color:light-dark(#a84300,#f0a060)}\
@@ -121,7 +122,7 @@ fn comparison_section(
         bars = format!("<details><summary>All figures as bars</summary>{bars}</details>");
     }
     let chart = folder.chart(&title).unwrap_or_default();
-    format!("<h3>{title}</h3>{chart}{bars}{}", text.unwrap_or_default())
+    format!("<h3>{title}</h3>{}{chart}{bars}{}", comparison.failures(), text.unwrap_or_default())
 }
 
 /// Renders the index entry of an experiment with its runs, or of a folder that has only a
@@ -165,7 +166,7 @@ mod tests {
     #[test]
     fn index_starts_with_the_summary_and_the_plans_lists_every_folder_and_links_only_to_reports() {
         let comparison = r#"{"format":"weir-comparison","title":"A<b>","sides":["W","K"],"rows":[],
-            "version":1,"summary":[["Figure"],["<i>CPU"]]}"#;
+            "version":1,"failures":["<TLS> failed"],"summary":[["Figure"],["<i>CPU"]]}"#;
         let page = page_of(&[
             ("a #1/result.json", &run_json()),
             ("a #1/report.html", ""),
@@ -175,14 +176,19 @@ mod tests {
             ("idle/README.md", "# idle\n\nAn idle broker uses <1 % CPU."),
             ("kafka/chart.svg", ""),
             ("kafka/comparison.json", comparison),
-            ("plan-small/plan.json", r#"{"format":"weir-loadgen-plan","brokers":7.0}"#),
+            (
+                "plan-small/plan.json",
+                r#"{"format":"weir-loadgen-plan","brokers":7.0,"confidence":"at <5%"}"#,
+            ),
             ("plan-small/report.html", ""),
         ]);
         let order = [
             "&lt;i&gt;CPU",
             "7 brokers",
+            "at &lt;5%",
             "id=\"headline-run",
             "A&lt;b&gt;",
+            "&lt;TLS&gt; failed",
             "kafka/chart.svg",
             "uses &lt;1 %",
             "bare",

@@ -25,6 +25,7 @@ fn card(folder: &Folder, plan: &Value) -> String {
         Some(false) => ("bad", "The model is NOT validated."),
         None => ("neutral", ""),
     };
+    let validation = escape(plan["confidence"].as_str().unwrap_or(validation));
     let count = |name: &str, what: &str| plan[name].as_f64().map(|count| counted(count, what));
     let currency = plan["cost"]["currency"].as_str().unwrap_or_default();
     let cost = plan["cost"]["per_month"].as_f64();
