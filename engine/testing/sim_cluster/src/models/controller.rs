@@ -18,8 +18,8 @@ use wire::messages::{
 };
 use wire::metadata_records::{
     BrokerRegistrationChangeRecord, ConfigRecord, Endpoint, FeatureLevelRecord, LOST,
-    MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
-    UNASSIGNED,
+    MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, SupportedFeature,
+    TopicRecord, UNASSIGNED,
 };
 
 /// A broker is fenced after this time without a heartbeat.
@@ -333,12 +333,18 @@ impl Controller {
             port: at.port,
             security_protocol: at.security_protocol,
         };
+        let features = request.features.iter().map(|one| SupportedFeature {
+            name: one.name.clone(),
+            min_supported_version: one.min_supported_version,
+            max_supported_version: one.max_supported_version,
+        });
         let broker_epoch = self.end();
         self.write(vec![MetadataRecord::RegisterBrokerRecord(RegisterBrokerRecord {
             broker_id: id.0,
             incarnation_id: request.incarnation_id,
             broker_epoch,
             end_points: request.listeners.iter().map(endpoint).collect(),
+            features: features.collect(),
             rack: request.rack.clone(),
             log_dirs: request.log_dirs.clone(),
             ..Default::default()
