@@ -113,16 +113,22 @@ fn a_rebuilt_partition_manifest_keeps_its_start_offset_and_its_restored_end_offs
     let last = [transact(&mut old), transact(&mut old)][1];
     old.process.kill();
     cut.iter().for_each(|(bytes, path)| std::fs::write(path, bytes).unwrap());
+    let head = file_named(home, "head");
+    let before_restore = std::fs::read(&head).unwrap();
     let (mut new, result) = restored(home, &old, "weir.remote.delete.delay.ms=600000");
     let end = end_offset(&result, "t");
     assert!(end < last, "{result:#}");
     new.process.kill();
-    std::fs::remove_file(file_named(home, "head")).unwrap();
-    report("repair --execute", home, home, 0);
-    let result = dry_run();
-    assert!(
-        result["partitions"][0]["start_offset"] == 25 && end_offset(&result, "t") == end,
-        "{result:#}"
-    );
-    assert_eq!(result["partitions"][0]["offsets_after_cut"], 0);
+    // The manifest from before the restore still lists the dropped objects.
+    for older in [None, Some(before_restore)] {
+        std::fs::remove_file(&head).unwrap();
+        older.inspect(|bytes| std::fs::write(&head, bytes).unwrap());
+        report("repair --execute", home, home, 0);
+        let result = dry_run();
+        assert!(
+            result["partitions"][0]["start_offset"] == 25 && end_offset(&result, "t") == end,
+            "{result:#}"
+        );
+        assert_eq!(result["partitions"][0]["offsets_after_cut"], 0);
+    }
 }

@@ -1,6 +1,7 @@
 //! Scenarios in which an operator turns tiering off, loses a file, or names the wrong store.
 
 use crate::scenarios::replicated::Run;
+use crate::scenarios::replicated::tiered::restored::read_all;
 use crate::scenarios::replicated::tiered::stage::{Stage, TOPIC, batch, is_data};
 use model::{BatchBuilder, Compression};
 use object_store::fake::{self, FakeStore, Fault, Operation};
@@ -9,6 +10,22 @@ use std::time::Duration;
 impl Stage {
     fn keys_ending(&self, ending: &str) -> Vec<String> {
         self.store.keys().into_iter().filter(|key| key.ends_with(ending)).collect()
+    }
+
+    /// Commits a transaction with one record in each of these partitions.
+    fn commit_in(&mut self, partitions: &'static [i32]) {
+        self.run.run_client(async move |mut leaders| {
+            let producer = loop {
+                if let Some(producer) = leaders.init("x").await {
+                    break producer;
+                }
+            };
+            let batch = batch(0, Some((producer, 0, true)));
+            for partition in partitions {
+                leaders.send_batch_in("x", (TOPIC, *partition), &batch, 0).await.unwrap();
+            }
+            leaders.end("x", producer, true, 0).await.unwrap();
+        });
     }
 
     fn restart_with_prefix(&mut self, broker: i32, prefix: &str) {
@@ -223,16 +240,7 @@ fn deleted_records_stay_in_the_bucket_until_the_restore_point_has_passed_the_del
     let mut stage = Stage::new(0, 3, FakeStore::new(), &rare).with_topic(2);
     stage.set("local.retention.bytes", "-2");
     // Until partition 1 uploads this commit, the time to which a restore recovers cannot advance.
-    stage.run.run_client(async |mut leaders| {
-        let producer = loop {
-            if let Some(producer) = leaders.init("x").await {
-                break producer;
-            }
-        };
-        let batch = batch(0, Some((producer, 0, true)));
-        leaders.send_batch_in("x", (TOPIC, 1), &batch, 0).await.unwrap();
-        leaders.end("x", producer, true, 0).await.unwrap();
-    });
+    stage.commit_in(&[1]);
     stage.set_faults(|request| request.key.ends_with("/1/head").then_some(Fault::Unavailable));
     stage.write(1);
     stage.delete_below(1);
@@ -241,4 +249,26 @@ fn deleted_records_stay_in_the_bucket_until_the_restore_point_has_passed_the_del
     assert_eq!((stage.offsets().0, stage.head().start.0), (1, 0));
     stage.heal_store();
     stage.until("the deletion", |stage| stage.head().start.0 == 1);
+}
+
+#[test]
+fn restore_omits_a_transaction_until_all_of_its_partitions_are_uploaded() {
+    let restored = |stage: &mut Stage, number| {
+        stage.pass(5_000);
+        stage.with_restored(number, async |mut peer| {
+            [read_all(&mut peer, TOPIC, 0).await, read_all(&mut peer, TOPIC, 1).await]
+                .map(|fetches| fetches.iter().map(|got| got.records.len()).sum::<usize>())
+        })
+    };
+    let mut stage = Stage::new(0, 3, FakeStore::new(), &[]).with_topic(2);
+    stage.commit_in(&[0, 1]);
+    assert_eq!(restored(&mut stage, 0), [1, 1]);
+    stage.set_faults(|request| {
+        (is_data(request, Operation::Put) && request.key.contains("/1/"))
+            .then_some(Fault::Unavailable)
+    });
+    stage.commit_in(&[0, 1]);
+    assert_eq!(restored(&mut stage, 1), [1, 1]);
+    stage.heal_store();
+    assert_eq!(restored(&mut stage, 2), [2, 2]);
 }

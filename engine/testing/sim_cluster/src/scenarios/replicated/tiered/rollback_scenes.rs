@@ -23,6 +23,9 @@ impl Stage {
 fn older_head_pauses_the_other_brokers_too_until_it_is_repaired() {
     let mut stage = Stage::new(0, 3, FakeStore::new(), &[]);
     stage.create_topic(2, 1);
+    let write_other = async |mut leaders| produce(&mut leaders, 1, -1, &batch(0, None)).await;
+    // The other leader claims its head now, so that only the pause prevents its next upload.
+    stage.run.run_client(write_other);
     stage.write_and_upload(6);
     let older = stage.store.objects();
     stage.write_and_upload(9);
@@ -31,7 +34,7 @@ fn older_head_pauses_the_other_brokers_too_until_it_is_repaired() {
     stage.write(3);
     assert!(stage.is_cluster_paused());
     let before = stage.data_keys();
-    stage.run.run_client(async |mut leaders| produce(&mut leaders, 1, -1, &batch(0, None)).await);
+    stage.run.run_client(write_other);
     stage.pass(500);
     assert_eq!((stage.data_keys(), stage.stalled(2, "mismatch")), (before, 1.0));
     assert!(stage.faults().iter().any(|fault| fault.problem.contains("lacks this object")));

@@ -48,3 +48,56 @@ pub fn run_bucket(seed: u64) -> Outcome {
     outcome.trace = cluster.run.world.trace();
     outcome
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenarios::replicated::tiered::stage::{Stage, produce};
+    use model::{BatchBuilder, Compression};
+    use object_store::fake::{Fault, Operation, Request};
+
+    fn is_download(request: &Request) -> bool {
+        request.operation == Operation::Get && request.key.contains("/transit/")
+    }
+
+    #[test]
+    fn late_download_from_a_deposed_leader_truncates_no_committed_record() {
+        let settings =
+            [("replica.lag.time.max.ms", "4000"), ("weir.remote.upload.interval.ms", "1000000")];
+        let mut stage = Stage::new(0, 3, FakeStore::new(), &settings);
+        stage.run.racks = &["a", "b", "c"];
+        for broker in 1..=3 {
+            stage.kill(broker);
+            stage.rejoin(broker);
+        }
+        // Broker 1 also leads the last partition, so its followers keep their fetchers.
+        stage.create_topic(4, 3);
+        let store = stage.store.clone();
+        store.clear_faults();
+        let contested = stage.run.run_client(async move |mut leaders| {
+            let mut builder = BatchBuilder::default();
+            builder.begin(0);
+            (0..2).for_each(|_| builder.push(0, None, Some(&[0; 8]), &[]));
+            let batch = builder.finish(Compression::None);
+            while !store.take_requests().iter().any(is_download) {
+                produce(&mut leaders, 0, -1, batch).await;
+            }
+            let delay = Fault::Delay(Duration::from_millis(900));
+            store.set_faults(move |request| is_download(request).then_some(delay));
+            produce(&mut leaders, 0, 1, batch).await
+        });
+        stage.pass(50);
+        stage.store.clear_faults();
+        stage.elect(3);
+        stage.write(1);
+        assert_eq!(stage.written[0].0, contested, "no follower had the last batch");
+        let successor = stage.machine(3);
+        // Broker 2 cannot fetch the committed record again before it becomes the leader.
+        stage.separate(2, successor, true);
+        stage.pass(1_000);
+        stage.elect(2);
+        stage.separate(2, successor, false);
+        stage.pass(5_000);
+        assert_eq!(stage.read_from(contested), stage.written);
+    }
+}
