@@ -43,7 +43,8 @@ Stop the cluster with `kubectl scale -n {{ .Release.Namespace }} statefulset/{{ 
 {{- end -}}
 
 {{- define "weir.upgrade.name" }}
-{{- if and .Release.IsUpgrade (not .installed.statefulSet) (include "weir.checksPods" .) }}
+{{- $service := lookup "v1" "Service" .Release.Namespace (printf "%s-headless" (include "weir.name" .)) }}
+{{- if and .Release.IsUpgrade (not .installed.statefulSet) (not $service) }}
   {{- range (lookup "policy/v1" "PodDisruptionBudget" .Release.Namespace "").items }}
     {{- if and (include "weir.isOwned" (list . $.Release)) (ne .metadata.name (include "weir.name" $)) }}
       refuse fullnameOverride: a new name would replace the cluster with an empty one. Set fullnameOverride={{ .metadata.name }}, or install a new release and migrate to it.

@@ -56,6 +56,7 @@ VALUES = [
     ("confirmChanges", ["env.KAFKA_OPTS@1"], CONFIRMED, ("env", OMITTED)),
     ("checkPods", False, ACCEPTED),
     ("controllers", 5, REFUSED, ("checkPods", False)),
+    ("fullnameOverride", "other", REFUSED, ("checkPods", False)),
     ("image.repository", "other", ACCEPTED),
     ("image.tag", "0.1.0", ACCEPTED),
     ("image.pullPolicy", "Never", ACCEPTED),
