@@ -8,7 +8,7 @@ from nodes import TOP
 
 
 def every_section_with_commands_has_a_scenario(_release):
-    source = Path(__file__).read_text()
+    source = "".join(path.read_text() for path in Path(__file__).parent.glob("kubernetes_*.py"))
     assert [heading for heading in sections(MANUAL) if f'"{heading}"' not in source] == []
 
 
