@@ -144,7 +144,9 @@ pub(super) fn percentile_chart(result: &RunResult) -> String {
     }
     let mut chart = Chart::new("Latency by percentile", "percentile", "ms (log)");
     (chart.x_scale, chart.y_scale) = (Scale::Percentile, Scale::Log);
-    lines(&chart, &drawn)
+    let omitted =
+        format!("<p class=\"lead\">The chart and its data omit values below {floor_ms} ms.</p>");
+    lines(&chart, &drawn) + if floor_ms > 0.0 && !drawn.is_empty() { &omitted } else { "" }
 }
 
 fn throughput(result: &RunResult, body: &mut String) {

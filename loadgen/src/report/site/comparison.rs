@@ -191,7 +191,7 @@ impl Comparison {
     pub(super) fn summary(&self) -> Option<String> {
         let (head, rows) = self.summary.split_first()?;
         let table = html::table(&head.iter().map(String::as_str).collect::<Vec<_>>(), rows);
-        Some(format!("<div class=\"summary\">{table}</div>{}", self.origin()))
+        Some(format!("<div class=\"summary\">{table}</div>{}{}", self.failures(), self.origin()))
     }
 
     pub(super) fn failures(&self) -> String {

@@ -184,11 +184,11 @@ mod tests {
         ]);
         let order = [
             "&lt;i&gt;CPU",
+            "&lt;TLS&gt; failed",
             "7 brokers",
             "at &lt;5%",
             "id=\"headline-run",
             "A&lt;b&gt;",
-            "&lt;TLS&gt; failed",
             "kafka/chart.svg",
             "uses &lt;1 %",
             "bare",
