@@ -49,8 +49,12 @@ pub(crate) fn client_flags(options: &Value) -> Vec<String> {
     let defaults = matches.and_then(|matches| Args::from_arg_matches(&matches));
     let defaults = defaults.map(|run| redaction::options(&run)).unwrap_or_default();
     let flag = |name: &str| {
-        let value =
-            Some(&options[name]).filter(|value| !value.is_null() && **value != defaults[name])?;
+        // Tools such as jq rewrite 1.0 as 1.
+        let float = options[name].as_f64().filter(|_| defaults[name].is_f64()).map(Value::from);
+        let value = float
+            .as_ref()
+            .or(options.get(name))
+            .filter(|value| !value.is_null() && **value != defaults[name])?;
         match value.as_str() {
             Some(text) if text.starts_with("file:") => {
                 (name == "key").then(|| "--key=sequential".to_owned())

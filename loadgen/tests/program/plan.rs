@@ -102,8 +102,25 @@ fn plan_that_failed_the_validation_of_an_earlier_release_still_exits_with_4() {
             "{}",
             plan.stdout
         );
+        assert!(plan.markdown.contains("Kafka design is NOT VALIDATED: it has not been run"));
         assert_eq!(Plan::of_json(&plan.json, "").code, 4);
     }
+}
+
+#[test]
+fn stored_measurements_apply_after_a_tool_has_rewritten_whole_numbers() {
+    let plan = Plan::of_earlier("");
+    let text = plan.json.to_string().replace(".0,", ",");
+    let rewritten = Plan::of_json(&text.parse().unwrap(), "");
+    assert!(rewritten.code == 0 && !rewritten.warns("other producer settings"));
+}
+
+#[test]
+fn comparison_names_where_weir_costs_less_and_where_it_costs_more() {
+    let plan = Plan::of("--target-rate 500MB --zones 3 --objective 2s");
+    let text = plan.json["comparison"].as_str().unwrap();
+    let (less, more) = text.split_once("Weir costs more").unwrap();
+    assert!(less.contains("cross-zone replication (-") && more.contains("requests (+"), "{text}");
 }
 
 #[test]

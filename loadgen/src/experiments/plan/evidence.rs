@@ -215,7 +215,10 @@ impl Evidence {
         design: &Design<'_>,
     ) -> Result<&Validation, (String, bool)> {
         let Some(found) = self.validation.get(&design.software()) else {
-            if self.validation.is_empty() && self.measured.fails_earlier_validation() {
+            if self.validation.is_empty()
+                && self.measured.software() == design.software()
+                && self.measured.fails_earlier_validation()
+            {
                 return Err((
                     "the stored plan failed its validation; see --validate".to_owned(),
                     true,

@@ -185,15 +185,18 @@ impl<'p> Plan<'p> {
             .into_iter()
             .zip(kafka.bill())
             .map(|(a, b)| (a.name, a.per_month().round() - b.per_month().round()));
-        let dearer: Vec<_> = excess
-            .filter(|one| one.1 >= 0.5)
-            .map(|(part, by)| format!("{part} (+{})", thousands(by)))
-            .collect();
+        let excess: Vec<_> = excess.collect();
+        let [less, more] = [(-1.0, '-'), (1.0, '+')].map(|(direction, sign)| {
+            let parts = excess.iter().filter(|one| direction * one.1 >= 0.5);
+            let parts: Vec<_> =
+                parts.map(|(part, by)| format!("{part} ({sign}{})", thousands(by.abs()))).collect();
+            if parts.is_empty() { "no part of the bill".to_owned() } else { parts.join(", ") }
+        });
         format!(
-            "{name} costs {}: {}. Weir costs more for {}. Weir fsyncs before it acknowledges, and Kafka does not.",
+            "{name} costs {}: {}. Weir costs less for {less}. Weir costs more for {more}. Weir fsyncs \
+             before it acknowledges, and Kafka does not.",
             peer.price_text(),
             peer.text(),
-            if dearer.is_empty() { "no part of the bill".to_owned() } else { dearer.join(", ") }
         )
     }
 
