@@ -36,13 +36,8 @@ const NOT_FOR_CONSUMERS: [(&str, &str); 6] = [
     ("0092_mixed_msgver", SKIPS_ITSELF),
     ("0132_strategy_ordering", SKIPS_ITSELF),
 ];
-/// librdkafka's two tests assume that no response arrives before the sending call returns. rdkafka's
-/// can count a wake-up that its own `assign` causes, which also happens without any broker.
-const RACY_TESTS: [&str; 3] = [
-    "0097_ssl_verify",
-    "0115_producer_auth",
-    "test_produce_consume_message_queue_nonempty_callback",
-];
+/// These librdkafka tests assume that no response arrives before the sending call returns.
+const RACY_TESTS: [&str; 2] = ["0097_ssl_verify", "0115_producer_auth"];
 const RACY_ATTEMPTS: usize = 6;
 /// This librdkafka test allows the broker 5 ms for a Produce request with `acks=all`, which assumes
 /// that it does not wait for an fsync. Apache Kafka fails it too with `flush.messages=1` on a busy
@@ -255,7 +250,7 @@ pub(crate) fn run(suite: &str, only: &str) -> Done {
         "connect" => connect::run(&home, &data, only),
         "java-tools" => java_tools::run(&home, &data, only, &expected.left_out),
         "kafka-python" => kafka_python(&expected, &home, &data, only),
-        _ => crate_tests_with_retries(&expected, &home, &data, only),
+        _ => crate_tests(&expected, &home, &data, only),
     };
     let _ = std::fs::remove_dir_all(&data);
     let results = results?;
@@ -458,24 +453,6 @@ fn run_pytest(
             .any(|line| line.contains(&format!("/{name} ")) && line.contains("PASSED"));
         println!("    {} {name}", if passed { "pass" } else { "FAIL" });
         results.insert(name.clone(), passed);
-    }
-    Ok(results)
-}
-
-fn crate_tests_with_retries(
-    expected: &Expected,
-    home: &Path,
-    data: &Path,
-    only: &str,
-) -> Result<BTreeMap<String, bool>, String> {
-    let mut results = crate_tests(expected, home, data, only)?;
-    for name in RACY_TESTS.repeat(RACY_ATTEMPTS - 1) {
-        // A retry replaces test.log, which any other failure needs.
-        let is_lost = |one: &&String| results.get(*one) == Some(&false);
-        if expected.passing.iter().filter(is_lost).eq([name]) {
-            println!("    FAIL {name}; retrying");
-            results.extend(crate_tests(expected, home, data, name)?);
-        }
     }
     Ok(results)
 }

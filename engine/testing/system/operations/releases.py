@@ -202,5 +202,4 @@ if __name__ == "__main__":
     # needs more than the usual 8 MiB of stack.
     _, hard_limit = resource.getrlimit(resource.RLIMIT_STACK)
     resource.setrlimit(resource.RLIMIT_STACK, (64 << 20, hard_limit))
-    # The comparison of names measures a capacity plan with each of two builds.
-    main(SCENARIOS, limit="900")
+    main(SCENARIOS)
