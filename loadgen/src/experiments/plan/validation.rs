@@ -155,11 +155,10 @@ impl<'d> Share<'d> {
         let usage = load.usage(costs, load.even_shares(), FAST_DEVICE, false);
         let (sent, uploads) = (load.traffic(), f64::from(u8::from(load.is_tiered)));
         let [transit_puts, transit_gets] = load.transit_requests(self.zones, 1.0);
-        // An object ends with a whole batch. It and the update of its head take a request each.
+        // An object ends with a whole batch.
         let batch_bytes = sent.bytes / sent.batches;
         let objects = uploads * sent.batches / (self.object_bytes / batch_bytes).ceil();
-        let checkpoints = (objects / load.brokers).min(0.5 / TASK_INTERVAL_S);
-        let puts = (transit_puts + 2.0 * objects) / load.brokers + checkpoints;
+        let puts = transit_puts / load.brokers + tiering_puts(objects / load.brokers);
         // A broker reads a directory's identity around each write, and polls 2.5 times per interval.
         let gets = transit_gets / load.brokers + 2.0 * puts + 2.5 / TASK_INTERVAL_S;
         let network = usage.network_in + usage.network_out - usage.from_brokers;
@@ -282,6 +281,16 @@ impl<'d> Share<'d> {
     }
 }
 
+/// The PUT requests per second of a broker that uploads `objects` per second.
+///
+/// An object and the update of its head take a request each. A checkpoint follows, at most once in two
+/// task intervals. Partitions that upload together share it, and their timing is unknown, so the
+/// prediction is the middle of the two extremes.
+fn tiering_puts(objects: f64) -> f64 {
+    let (together, apart) = (objects.min(1.0 / OBJECT_S), objects.min(0.5 / TASK_INTERVAL_S));
+    2.0 * objects + together.midpoint(apart)
+}
+
 /// Halves the load until `RUNS` runs meet the objective. One miss after a success is repeated.
 async fn round(
     design: &Design<'_>,
@@ -373,4 +382,19 @@ pub(super) async fn validate(
         break;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn predicted_puts_hold_whether_partitions_upload_together_or_apart() {
+        for objects in (1..=50).map(f64::from) {
+            for checkpoints in [1.0, objects.min(2.0)] {
+                let ratio = (2.0 * objects + checkpoints) / tiering_puts(objects);
+                assert!((ratio - 1.0).abs() < 0.1, "{objects} objects, {checkpoints} checkpoints");
+            }
+        }
+    }
 }
