@@ -12,3 +12,4 @@ pub mod journal;
 pub mod known;
 pub mod replay;
 mod rotation;
+pub mod scan;

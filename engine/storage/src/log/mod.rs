@@ -29,6 +29,7 @@ pub(crate) mod scanner;
 pub mod scrub;
 pub(crate) mod segment;
 pub(crate) mod segment_files;
+mod side_file_io;
 pub mod side_files;
 pub(crate) mod source;
 pub mod tail_cache;

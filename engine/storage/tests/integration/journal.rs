@@ -8,7 +8,7 @@ use runtime::{Io, Runtime};
 use std::path::Path;
 use storage::journal::frame::{Entry, EntryKind, Frame, FrameId, LogPosition, encode_head};
 use storage::journal::known::KnownJournals;
-use storage::journal::replay::scan;
+use storage::journal::scan::scan;
 use storage::{Replay, replay_known};
 
 const PARTITION: TopicPartition =
