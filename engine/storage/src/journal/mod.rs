@@ -10,6 +10,7 @@ pub mod frame;
 #[allow(clippy::module_inception)]
 pub mod journal;
 pub mod known;
+mod notes;
 pub mod replay;
 mod rotation;
 pub mod scan;
