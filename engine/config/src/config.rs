@@ -184,7 +184,7 @@ pub struct Config {
     pub receive_chunk_bytes: usize,
     /// Buffers of about 1 MiB that a shard keeps for reuse, for receiving and per log directory.
     pub spare_buffers: usize,
-    /// Bytes of journal files that recovery may hold in memory at once.
+    /// Bytes of journaled appends that recovery may hold in memory at once.
     pub journal_read_bytes_max: usize,
     /// The values in force of the settings that were reduced to fit the host.
     pub derived: BTreeMap<&'static str, String>,

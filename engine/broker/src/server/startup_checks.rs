@@ -97,13 +97,12 @@ pub(crate) fn log_recovery_results(found: &Found) {
             );
         }
         if !dir.was_clean() && !dir.is_new() {
-            let appends: usize = replay.partitions.values().map(|notes| notes.appends.len()).sum();
             info!(
                 "Replayed the journal after an unclean shutdown.",
                 dir = dir.path().display(),
                 bytes = replay.bytes,
                 partitions = replay.partitions.len(),
-                writes = appends
+                writes = replay.appends
             );
         }
     }

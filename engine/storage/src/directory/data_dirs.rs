@@ -123,7 +123,7 @@ pub async fn find(paths: &[PathBuf], node_id: BrokerId) -> Result<Found, Storage
 }
 
 /// Locks and reads the log directories at startup as `find` does, but keeps at most
-/// `journal_bytes_max` of journal files in memory in addition to the file being read.
+/// `journal_bytes_max` of journaled appends in memory, also while `LogManager::open` reads more.
 ///
 /// # Errors
 /// No directory is usable, or one belongs to another node or cluster.
@@ -132,7 +132,7 @@ pub async fn find_within(
     node_id: BrokerId,
     journal_bytes_max: usize,
 ) -> Result<Found, StorageError> {
-    let bytes_max = (journal_bytes_max / paths.len().max(1)) as u64;
+    let bytes_max = journal_bytes_max / 2 / paths.len().max(1);
     let (opened, mut failed) = DataDir::open_all(paths, node_id).await?;
     let mut dirs: Vec<FoundDir> = Vec::new();
     let mut listed: Vec<Vec<TopicPartition>> = Vec::new();
@@ -208,7 +208,7 @@ async fn load_upgrade(dirs: &mut [FoundDir], listed: &[Vec<TopicPartition>]) {
 
 /// Retries transient errors a few times. A lack of file descriptors or memory must not take a
 /// directory offline.
-async fn retry_transient<T>(
+pub(super) async fn retry_transient<T>(
     work: impl AsyncFn() -> Result<T, StorageError>,
 ) -> Result<T, StorageError> {
     for _ in 1..TRIES {
@@ -223,7 +223,7 @@ async fn retry_transient<T>(
 /// Replays the journals of a directory, sets their doubtful ends aside, and lists its partitions.
 async fn read_directory(
     dir: &DataDir,
-    bytes_max: u64,
+    bytes_max: usize,
 ) -> Result<(Replay, Vec<TopicPartition>), StorageError> {
     let partitions = dir.partitions()?;
     let mut replay = replay_within(dir.path(), &dir.superblock().journals, bytes_max).await?;

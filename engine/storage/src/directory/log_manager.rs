@@ -7,7 +7,7 @@
 
 use crate::directory::catalog::Catalog;
 use crate::directory::data_dir::DataDir;
-use crate::directory::data_dirs::{Place, Recovery};
+use crate::directory::data_dirs::{Place, Recovery, retry_transient};
 use crate::directory::log_dir::{Health, LogDir, remove_partition, sweep_deleted};
 use crate::directory::moves;
 use crate::directory::reserve::{Reserve, Use, with_reserve, with_reserve_for};
@@ -267,16 +267,51 @@ impl LogManager {
         wanted: Vec<(TopicPartition, LogSettings)>,
         found: &Recovery,
     ) -> Vec<Opened> {
-        // Open many logs concurrently, because opening is bound by disk latency.
         let count = wanted.len();
         self.avoided.replace(found.avoided.clone());
         let before = self.refused.borrow().len();
-        let (queue, opened) = (RefCell::new(wanted), RefCell::new(Vec::new()));
+        let (mut opened, mut left) = (Vec::new(), wanted);
+        self.open_loaded(&mut left, found, &found.replays, &mut opened).await;
+        let (deferred, mut at_once) = (left.len(), usize::MAX);
+        while !left.is_empty() {
+            let mut group = left.split_off(left.len().saturating_sub(at_once));
+            let (ids, mut replays) = (group.iter().map(|(id, _)| *id).collect(), Vec::new());
+            for (home, replay) in self.homes.iter().zip(&found.replays) {
+                let reloaded = retry_transient(async || replay.reload(&ids, deferred).await).await;
+                // An offline directory opens no log, and its journals stay as they are.
+                let reloaded = reloaded.inspect_err(|error| home.health().set_offline(error));
+                replays.push(reloaded.unwrap_or_default());
+            }
+            self.open_loaded(&mut group, found, &replays, &mut opened).await;
+            // Two directories may each have deferred what the other has loaded.
+            at_once = if group.len() == ids.len() { 1 } else { usize::MAX };
+            left.append(&mut group);
+        }
+        self.sync_opened().await;
+        let is_needed =
+            self.refused.borrow().values().any(|refused| !refused.notes.kept.is_empty());
+        *self.left.borrow_mut() = is_needed.then(|| Arc::clone(&found.left));
+        let refused = self.refused.borrow().len() - before;
+        assert_eq!(opened.len() + refused, count, "each partition is opened or refused");
+        opened
+    }
+
+    /// Opens or refuses the partitions whose appends `replays` hold, and takes them out of `wanted`.
+    async fn open_loaded(
+        &self,
+        wanted: &mut Vec<(TopicPartition, LogSettings)>,
+        found: &Recovery,
+        replays: &[Replay],
+        opened: &mut Vec<Opened>,
+    ) {
+        let loaded =
+            wanted.extract_if(.., |(id, _)| !replays.iter().any(|one| one.is_deferred(*id)));
+        let (queue, opened) = (RefCell::new(Vec::from_iter(loaded)), RefCell::new(opened));
         let opener = || async {
             loop {
                 let next = queue.borrow_mut().pop();
                 let Some((id, settings)) = next else { break };
-                let (home, notes) = self.locate(id, found);
+                let (home, notes) = self.locate(id, found, replays);
                 let result = match home {
                     Ok(number) => {
                         self.partition_counts.borrow_mut()[number] += 1;
@@ -290,16 +325,9 @@ impl LogManager {
                 }
             }
         };
+        // Open many logs concurrently, because opening is bound by disk latency.
         let openers = queue.borrow().len().min(OPEN_CONCURRENCY);
         runtime::all((0..openers).map(|_| opener()).collect()).await;
-        self.sync_opened().await;
-        let opened = opened.into_inner();
-        let is_needed =
-            self.refused.borrow().values().any(|refused| !refused.notes.kept.is_empty());
-        *self.left.borrow_mut() = is_needed.then(|| Arc::clone(&found.left));
-        let refused = self.refused.borrow().len() - before;
-        assert_eq!(opened.len() + refused, count, "each partition is opened or refused");
-        opened
     }
 
     /// Returns the log directory of a partition, and its state in the journals.
@@ -307,15 +335,16 @@ impl LogManager {
         &self,
         id: TopicPartition,
         found: &Recovery,
+        replays: &[Replay],
     ) -> (Result<usize, StorageError>, PartitionNotes) {
-        let noted = |number: usize| found.replays[number].notes_of(id);
+        let noted = |number: usize| replays[number].notes_of(id);
         match found.places.get(&id) {
             Some(Place::In(number)) => {
                 let mut notes = noted(*number);
                 // The partition may have been moved here from another directory, whose journal has
                 // a higher durable offset.
-                for other in (0..found.replays.len()).filter(|other| other != number) {
-                    let elsewhere = found.replays[other].partitions.get(&id);
+                for other in (0..replays.len()).filter(|other| other != number) {
+                    let elsewhere = replays[other].partitions.get(&id);
                     if let Some(elsewhere) = elsewhere.filter(|e| e.durable() > notes.durable()) {
                         notes = elsewhere.clone();
                     }
@@ -329,11 +358,11 @@ impl LogManager {
                     "the partition has records in each of {}; move all but one of them away",
                     paths.join(", ")
                 ));
-                self.carry_everywhere(id, found);
+                self.carry_everywhere(id, replays);
                 (Err(error), PartitionNotes::default())
             }
             None => {
-                self.carry_everywhere(id, found);
+                self.carry_everywhere(id, replays);
                 (Err(StorageError::Missing), PartitionNotes::default())
             }
         }
@@ -341,8 +370,8 @@ impl LogManager {
 
     /// For a partition that is in no log directory or in several, carries its journal entries over
     /// to the new journal of every directory whose old journal has some.
-    fn carry_everywhere(&self, id: TopicPartition, found: &Recovery) {
-        for (home, replay) in self.homes.iter().zip(&found.replays) {
+    fn carry_everywhere(&self, id: TopicPartition, replays: &[Replay]) {
+        for (home, replay) in self.homes.iter().zip(replays) {
             if replay.partitions.contains_key(&id) {
                 home.carry(id, &replay.notes_of(id));
             }

@@ -17,21 +17,27 @@ pub(crate) struct JournalFiles {
     lengths: [Cell<u64>; JOURNAL_FILES as usize],
     direct: bool,
     /// For each journal file, the byte position up to which it has been written before, and so
-    /// needs no zeroing. A file found at startup counts as fully written.
+    /// needs no zeroing.
     pub(crate) zeroed: [Cell<u64>; JOURNAL_FILES as usize],
     /// A file was resized, and its new length is not durable yet.
     needs_sync: Cell<bool>,
 }
 
 impl JournalFiles {
-    pub(crate) fn new(data_dir: &Path, shard: usize, file_bytes: u64, direct: bool) -> Self {
+    pub(crate) fn new(
+        data_dir: &Path,
+        shard: usize,
+        file_bytes: u64,
+        direct: bool,
+        written: [u64; JOURNAL_FILES as usize],
+    ) -> Self {
         let files = Self {
             data_dir: data_dir.to_owned(),
             shard,
             wanted_bytes: Cell::default(),
             lengths: Default::default(),
             direct,
-            zeroed: [const { Cell::new(u64::MAX) }; JOURNAL_FILES as usize],
+            zeroed: written.map(Cell::new),
             needs_sync: Cell::new(false),
         };
         files.set_wanted_bytes(file_bytes);
@@ -107,7 +113,7 @@ impl JournalFiles {
             let is_usable = len >= FILE_BYTES_MIN;
             match file.allocate(len, wanted - len).await.map_err(failed("fallocate")) {
                 Ok(()) => {
-                    zeroed.set(0);
+                    zeroed.set(zeroed.get().min(len - len % DISK_BLOCK_BYTES as u64));
                     len = wanted;
                 }
                 // Deletions need a working journal most when the disk is full.

@@ -171,7 +171,7 @@ impl Journal {
             work: Notify::default(),
             is_running: Cell::new(false),
             holds: Cell::new(0),
-            files: JournalFiles::new(data_dir, shard, file_bytes, direct),
+            files: JournalFiles::new(data_dir, shard, file_bytes, direct, start.written),
             waiters: Answers::default(),
             state: RefCell::new(JournalState {
                 start,

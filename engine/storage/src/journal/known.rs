@@ -31,6 +31,8 @@ pub struct JournalStart {
     /// The number of this start of the broker, or 0 if the journals of other shards do not depend
     /// on this one.
     pub number: u32,
+    /// For each file, the position up to which it has been written before, and needs no zeroing.
+    pub written: [u64; JOURNAL_FILES as usize],
 }
 
 /// A journal entry of an offline partition. It is written again at the beginning of every new

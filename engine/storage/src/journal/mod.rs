@@ -11,6 +11,7 @@ pub mod frame;
 pub mod journal;
 pub mod known;
 mod notes;
+mod reader;
 pub mod replay;
 mod rotation;
 pub mod scan;

@@ -1,11 +1,12 @@
-//! The state of one partition that follows from its journal entries. It does no I/O.
+//! The state of the partitions that follows from their journal entries. It does no I/O.
 
 use crate::StorageError;
 use crate::journal::frame::{Entry, EntryKind, LogPosition};
 use crate::journal::known::Carried;
 use crate::log::left_tails::KeptSlab;
 use model::{Offset, RecordBatch, TopicPartition};
-use runtime::buffer::SharedBytes;
+use runtime::buffer::{ChunkWriter, SharedBytes};
+use std::collections::BTreeMap;
 
 /// Journaled bytes that belong in a segment, which may not have them yet.
 #[derive(Clone)]
@@ -28,8 +29,11 @@ pub struct PartitionNotes {
     /// The records below this offset were durable, according to an earlier start that could not
     /// open the log.
     pub missed_below: Option<Offset>,
-    /// The journaled appends, in order.
+    /// The journaled appends that are not known to be fsynced, in order.
     pub appends: Vec<JournaledAppend>,
+    /// Set if the appends did not fit into memory, so that `Replay::reload` must read them.
+    /// Meanwhile `missed_below` covers them, so the log cannot open without them.
+    pub is_deferred: bool,
     /// The slabs that a crashed process left in the shared-memory tail cache. They do not come from
     /// a journal.
     pub kept: Vec<KeptSlab>,
@@ -97,6 +101,7 @@ impl PartitionNotes {
     /// the journaled bytes, because it is unknown how many of those reached the segment.
     #[must_use]
     pub fn carried(&self, partition: TopicPartition) -> Vec<Carried> {
+        assert!(!self.is_deferred, "an offline partition's appends are loaded");
         let offset_note = |kind, offset| {
             let at = LogPosition { offset, ..LogPosition::default() };
             Carried { entry: Entry::note(kind, partition, at), bytes: None }
@@ -124,7 +129,7 @@ impl PartitionNotes {
     }
 
     /// Applies one journal entry. `bytes` is its data, as an error if the data is corrupt.
-    pub(super) fn on_entry(
+    fn on_entry(
         &mut self,
         entry: &Entry,
         bytes: Result<SharedBytes, SharedBytes>,
@@ -193,5 +198,63 @@ impl PartitionNotes {
             self.pending_truncation.is_none() || synced.offset <= cut.offset,
             "the synced position is not past the truncation point"
         );
+    }
+}
+
+/// Collects the state of partitions from a stream of entries. Invariant: their appends take at most
+/// `bytes_max` of memory, unless they all belong to one partition.
+#[derive(Default)]
+pub(super) struct Collector {
+    pub(super) partitions: BTreeMap<TopicPartition, PartitionNotes>,
+    /// The number of `Append` entries so far.
+    pub(super) appends: usize,
+    /// For each partition, the memory of its appends and the buffer that takes the next one.
+    buffers: BTreeMap<TopicPartition, (usize, Option<ChunkWriter>)>,
+    held_bytes: usize,
+    bytes_max: usize,
+}
+
+impl Collector {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, ..Self::default() }
+    }
+
+    /// Applies one entry, and copies the bytes that recovery needs. `bytes` is an error if they are
+    /// corrupt.
+    pub(super) fn on_entry(
+        &mut self,
+        entry: &Entry,
+        bytes: Result<SharedBytes, SharedBytes>,
+        data_lost: impl FnOnce() -> StorageError,
+    ) {
+        // A buffer is an eighth of the appends before it, so little of it stays unused.
+        let memory_of = |one: &JournaledAppend| one.bytes.len() * 9 / 8 + 2 * size_of_val(one);
+        let notes = self.partitions.entry(entry.partition).or_default();
+        let (held, buffer) = self.buffers.entry(entry.partition).or_default();
+        let (others, known) = (self.held_bytes - *held, notes.appends.len());
+        notes.on_entry(entry, bytes, data_lost);
+        if entry.kind != EntryKind::Append {
+            let synced = notes.synced.unwrap_or_default().offset;
+            notes.appends.retain(|append| append.end > synced);
+            *held = notes.appends.iter().map(memory_of).sum();
+        } else if notes.is_deferred || others > 0 && self.held_bytes >= self.bytes_max {
+            (notes.is_deferred, notes.missed_below) = (true, Some(notes.durable()));
+            (notes.appends, *held) = (Vec::new(), 0);
+        } else {
+            for append in &mut notes.appends[known..] {
+                let len = append.bytes.len();
+                buffer.take_if(|buffer| buffer.remaining() < len);
+                let new = || ChunkWriter::with_capacity((*held / 8).min(1 << 20).max(len).max(1));
+                let buffer = buffer.get_or_insert_with(new);
+                buffer.append(&append.bytes);
+                append.bytes = buffer.share(buffer.filled() - len..buffer.filled());
+                *held += memory_of(append);
+            }
+        }
+        if notes.appends.is_empty() {
+            (notes.appends, *buffer) = (Vec::new(), None);
+        }
+        self.appends += usize::from(entry.kind == EntryKind::Append);
+        self.held_bytes = others + *held;
     }
 }

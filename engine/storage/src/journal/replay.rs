@@ -11,16 +11,17 @@ use crate::journal::frame::EntryKind;
 use crate::journal::known::{
     JOURNAL_FILES, JournalStart, KnownJournal, KnownJournals, journal_path,
 };
+use crate::journal::notes::Collector;
 pub use crate::journal::notes::{JournaledAppend, PartitionNotes};
-use crate::journal::scan::{Scan, UNREADABLE, scan};
+use crate::journal::reader::{Reader, changed};
+use crate::journal::scan::Scan;
 use crate::log::source::Source;
-use model::{Offset, TopicPartition};
-use runtime::buffer::{ChunkWriter, SharedBytes};
-use runtime::file::{File, OpenOptions};
+use model::TopicPartition;
 use runtime::{fs, random};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The replayed contents of all journals of a log directory.
 #[derive(Clone, Default)]
@@ -35,7 +36,7 @@ pub struct Replay {
     /// Whether the last shutdown was unclean, so that unsynced writes may have survived in part.
     pub was_unclean: bool,
     /// The segments that an older release wrote, if one has used the node's directories.
-    pub upgrade: Option<std::sync::Arc<crate::directory::upgrade::Upgrade>>,
+    pub upgrade: Option<Arc<crate::directory::upgrade::Upgrade>>,
     /// Set if a required journal file is missing, truncated or outdated. It may have held
     /// acknowledged bytes of any partition of the directory.
     pub lost: Option<StorageError>,
@@ -45,9 +46,36 @@ pub struct Replay {
     pub quarantined: Vec<Quarantined>,
     /// Whether the superblock records a clean shutdown.
     pub was_closed: bool,
+    /// The number of appends in the files that were replayed.
+    pub appends: usize,
+    /// The files and the partitions of each journal.
+    journals: Arc<Vec<(Vec<FoundFile>, BTreeSet<TopicPartition>)>>,
+    bytes_max: usize,
 }
 
 impl Replay {
+    /// Whether the appends of a partition did not fit into memory.
+    pub(crate) fn is_deferred(&self, partition: TopicPartition) -> bool {
+        self.partitions.get(&partition).is_some_and(|notes| notes.is_deferred)
+    }
+
+    /// Replays the journals again for the partitions in `wanted` alone, of which at least one is no
+    /// longer deferred in the result. No new journal may have started. The shards do this at the
+    /// same time, so each gets its share of the memory for `share_of` of the deferred partitions.
+    pub(crate) async fn reload(
+        &self,
+        wanted: &BTreeSet<TopicPartition>,
+        share_of: usize,
+    ) -> Result<Self, StorageError> {
+        let deferred = self.partitions.values().filter(|notes| notes.is_deferred).count();
+        let mut found = Collector::new(self.bytes_max / deferred.max(share_of) * share_of);
+        for (files, _) in self.journals.iter().filter(|(_, seen)| !seen.is_disjoint(wanted)) {
+            replay_shard(files, &mut found, |partition| wanted.contains(&partition)).await?;
+        }
+        let (partitions, lost) = (found.partitions, self.lost.clone());
+        Ok(Self { partitions, lost, was_closed: self.was_closed, ..Self::default() })
+    }
+
     /// Records how the broker stopped. After a clean shutdown, no frame has the only copy of a record.
     pub(crate) fn set_clean(&mut self, is_clean: bool) {
         (self.was_unclean, self.was_closed) = (!is_clean, is_clean);
@@ -71,7 +99,7 @@ impl Replay {
         self.shards.get(&shard).cloned().unwrap_or_else(|| JournalStart {
             id: random::seed(),
             sequence: 1,
-            number: 0,
+            ..JournalStart::default()
         })
     }
 
@@ -102,19 +130,18 @@ pub async fn replay(data_dir: &Path) -> Result<Replay, StorageError> {
 /// An I/O error. Corruption is not an error: it is reported for each partition, or for the whole
 /// directory in `lost`.
 pub async fn replay_known(data_dir: &Path, known: &KnownJournals) -> Result<Replay, StorageError> {
-    replay_within(data_dir, known, u64::MAX).await
+    replay_within(data_dir, known, usize::MAX).await
 }
 
-/// Reads every journal under `data_dir` as `replay_known` does, with limited memory. Once
-/// `bytes_max` of journal files are in memory, further files are read twice, and only their appends
-/// that are in no fsynced segment are kept.
+/// Reads every journal under `data_dir` as `replay_known` does, but holds at most `bytes_max` of
+/// appends. The state of further partitions is marked `is_deferred`.
 ///
 /// # Errors
 /// An I/O error. Corruption is reported in the result.
 pub async fn replay_within(
     data_dir: &Path,
     known: &KnownJournals,
-    bytes_max: u64,
+    bytes_max: usize,
 ) -> Result<Replay, StorageError> {
     let dir = data_dir.join("journal");
     let names = match fs::list(&dir) {
@@ -132,12 +159,13 @@ pub async fn replay_within(
     shards.dedup();
     let mut found = BTreeMap::new();
     for &shard in &shards {
-        found.insert(shard, read_files(&dir, &names, shard, known, bytes_max, &mut replay).await?);
+        found.insert(shard, read_files(&dir, &names, shard, known, &mut replay).await?);
     }
     // If one shard wrote `PreviousDone` at a broker start, all had completed their new files.
-    let scans = || found.values().flatten().map(|(_, scan, _)| scan);
+    let scans = || found.values().flatten().map(|(_, scan)| scan);
     let committed =
         scans().map(|scan| scan.latest_start_of(EntryKind::PreviousDone)).max().unwrap_or(0);
+    let (mut collector, mut journals) = (Collector::new(bytes_max), Vec::new());
     for (shard, mut files) in found {
         let is_known = known.journals.iter().any(|known| known.shard as usize == shard);
         if !is_known && let Some(start) = drop_retired(&mut files, known.start) {
@@ -147,23 +175,24 @@ pub async fn replay_within(
         if let Some(start) = drop_unfinished(&mut files, committed) {
             replay.shards.insert(shard, start);
         }
-        if let Some((_, newest, _)) = files.last()
+        if let Some((_, newest)) = files.last()
             && newest.is_continued()
         {
             replay.lost.get_or_insert(missing(&journal_path(data_dir, shard, newest.sequence + 1)));
         }
-        replay_shard(&files, &mut replay.partitions).await?;
-        if let Some((path, Scan { doubtful: Some(at), .. }, _)) = files.last() {
+        let seen = replay_shard(&files, &mut collector, |_| true).await?;
+        if let Some((path, Scan { doubtful: Some(at), .. })) = files.last() {
             replay.doubtful.push((path.clone(), at.start as u32..at.end as u32));
         }
         let is_there = |known: &&KnownJournal| {
-            let newest = files.last().map_or((0, 0), |(_, scan, _)| (scan.journal, scan.sequence));
+            let newest = files.last().map_or((0, 0), |(_, scan)| (scan.journal, scan.sequence));
             known.shard as usize != shard || newest.0 == known.id && newest.1 >= known.sequence
         };
         if let Some(known) = known.journals.iter().find(|known| !is_there(known)) {
             let path = dir.join(format!("{shard}.{}", known.sequence % JOURNAL_FILES));
             replay.lost.get_or_insert(missing(&path));
         }
+        journals.push((files, seen));
     }
     if let Some(known) =
         known.journals.iter().find(|known| !shards.contains(&(known.shard as usize)))
@@ -171,11 +200,12 @@ pub async fn replay_within(
         let path = dir.join(format!("{}.{}", known.shard, known.sequence % JOURNAL_FILES));
         replay.lost.get_or_insert(missing(&path));
     }
-    Ok(replay)
+    let Collector { partitions, appends, .. } = collector;
+    Ok(Replay { partitions, appends, journals: Arc::new(journals), bytes_max, ..replay })
 }
 
-/// A journal file as it was found, with its bytes unless they were released to save memory.
-type FoundFile = (PathBuf, Scan, Option<SharedBytes>);
+/// A journal file as it was found.
+type FoundFile = (PathBuf, Scan);
 
 /// Reads the files of a shard that have frames, oldest first.
 async fn read_files(
@@ -183,7 +213,6 @@ async fn read_files(
     names: &[String],
     shard: usize,
     known: &KnownJournals,
-    bytes_max: u64,
     replay: &mut Replay,
 ) -> Result<Vec<FoundFile>, StorageError> {
     let (mut files, mut truncated) = (Vec::new(), Vec::new());
@@ -192,23 +221,22 @@ async fn read_files(
         if !names.contains(&format!("{shard}.{file}")) {
             continue;
         }
-        let bytes = read_whole(&path).await?;
-        replay.bytes += bytes.len() as u64;
-        let scan = scan(&bytes);
+        let reader = Reader::open(&path)?;
+        let (position, scan) = (reader.file_bytes as u64, reader.summarize().await?);
+        replay.bytes += position;
         let is_of = |known: &KnownJournal| known.shard as usize == shard;
         let counts = known.start == 0 || known.journals.iter().any(is_of);
-        if counts && (bytes.len() as u64) < scan.file_bytes {
+        if counts && position < scan.file_bytes {
             let what = "the journal file is truncated, and acknowledged records may be lost";
-            let (path, position) = (path.clone(), bytes.len() as u64);
+            let path = path.clone();
             truncated.push((scan.sequence, StorageError::Corrupt { path, position, what }));
         }
-        files.push((path, scan, (replay.bytes <= bytes_max).then_some(bytes)));
+        files.push((path, scan));
     }
-    files.retain(|(_, scan, _)| !scan.frames.is_empty());
-    files.sort_by_key(|(_, scan, _)| scan.sequence);
-    let replaces_older =
-        |(_, scan, _): &&FoundFile| scan.has_done_mark() && scan.corrupt.is_empty();
-    let needed = files.iter().rfind(replaces_older).map_or(0, |(_, scan, _)| scan.sequence);
+    files.retain(|(_, scan)| !scan.frames.is_empty());
+    files.sort_by_key(|(_, scan)| scan.sequence);
+    let replaces_older = |(_, scan): &&FoundFile| scan.has_done_mark() && scan.corrupt.is_empty();
+    let needed = files.iter().rfind(replaces_older).map_or(0, |(_, scan)| scan.sequence);
     if let Some((_, error)) = truncated.into_iter().find(|(sequence, _)| *sequence >= needed) {
         replay.lost.get_or_insert(error);
     }
@@ -221,7 +249,7 @@ async fn read_files(
 /// have added a file to them. If all files are that old, returns the id and sequence number for the
 /// shard's next journal file.
 fn drop_retired(files: &mut Vec<FoundFile>, listed_start: u32) -> Option<JournalStart> {
-    let is_current = |(_, scan, _): &FoundFile| {
+    let is_current = |(_, scan): &FoundFile| {
         scan.latest_start_of(EntryKind::SnapshotWhole) >= listed_start.into()
     };
     if listed_start == 0 {
@@ -231,9 +259,9 @@ fn drop_retired(files: &mut Vec<FoundFile>, listed_start: u32) -> Option<Journal
         files.drain(..first);
         return None;
     }
-    let newest = files.last().map(|(_, scan, _)| (scan.journal, scan.sequence));
+    let newest = files.last().map(|(_, scan)| (scan.journal, scan.sequence));
     let (id, sequence) = newest.unwrap_or((random::seed(), 0));
-    Some(JournalStart { id, sequence: sequence + 1, number: 0 })
+    Some(JournalStart { id, sequence: sequence + 1, ..JournalStart::default() })
 }
 
 /// Returns the id and sequence number for the shard's next journal file. Removes the newest file
@@ -241,14 +269,19 @@ fn drop_retired(files: &mut Vec<FoundFile>, listed_start: u32) -> Option<Journal
 /// (`PreviousDone`). Such a file adds nothing to the older files, which stay valid, so it is
 /// overwritten. A file with a corrupt frame is kept, because that frame may have held the mark.
 fn drop_unfinished(files: &mut Vec<FoundFile>, committed: i64) -> Option<JournalStart> {
-    let (_, newest, _) = files.last_mut()?;
+    let mut written = [0; JOURNAL_FILES as usize];
+    for (_, scan) in &*files {
+        written[(scan.sequence % JOURNAL_FILES) as usize] = scan.written as u64;
+    }
+    let (_, newest) = files.last_mut()?;
     newest.is_committed = committed > 0
         && newest.latest_start_of(EntryKind::SnapshotWhole) == committed
         && newest.is_first_of_start();
     let unfinished =
         newest.is_first_of_start() && !newest.has_done_mark() && newest.corrupt.is_empty();
     let step = if unfinished { JOURNAL_FILES } else { 1 };
-    let start = JournalStart { id: newest.journal, sequence: newest.sequence + step, number: 0 };
+    let start =
+        JournalStart { id: newest.journal, sequence: newest.sequence + step, number: 0, written };
     assert!(newest.sequence < start.sequence, "a file sequence is never reused");
     if unfinished {
         files.pop();
@@ -266,63 +299,6 @@ fn missing(path: &Path) -> StorageError {
     }
 }
 
-/// Reads a journal file. A file without a readable block is an error.
-async fn read_whole(path: &Path) -> Result<SharedBytes, StorageError> {
-    let options = OpenOptions { direct: true, ..OpenOptions::default() };
-    let file = File::open(path, options).map_err(|error| StorageError::of(path, "open", &error))?;
-    let len = file.len().map_err(|error| StorageError::of(path, "stat", &error))?;
-    let len = usize::try_from(len).unwrap_or(usize::MAX).min(u32::MAX as usize);
-    // The last frame of a killed process may be visible without being durable. Recovery removes
-    // files because of what it reads, so fsync first.
-    let synced = file.sync(true).await;
-    synced.map_err(|error| StorageError::of(path, "fdatasync", &error))?;
-    let (read, writer) = file.read_at(ChunkWriter::to_fill(len.max(1)), 0, len).await;
-    let Err(error) = read else { return Ok(writer.share(0..writer.filled().min(len))) };
-    if fs::is_unreadable(&error) {
-        let mut source = Source { filler: UNREADABLE, ..Source::open(path, true)? };
-        let bytes = source.read(0..len as u32).await?;
-        if bytes.iter().any(|byte| *byte != UNREADABLE) {
-            return Ok(SharedBytes::copy_of(&bytes));
-        }
-    }
-    Err(StorageError::of(path, "read", &error))
-}
-
-/// The bytes of a journal file. They are read from disk again if they were dropped to save memory.
-async fn bytes_of((path, scan, bytes): &FoundFile) -> Result<SharedBytes, StorageError> {
-    let bytes = match bytes {
-        Some(bytes) => bytes.clone(),
-        None => read_whole(path).await?,
-    };
-    if bytes.len() < scan.end {
-        let (path, position) = (path.clone(), bytes.len() as u64);
-        return Err(StorageError::Corrupt {
-            path,
-            position,
-            what: "the file shrank during recovery",
-        });
-    }
-    Ok(bytes)
-}
-
-/// Copies the appends that recovery still needs out of their journal files, so that the memory of
-/// the files is freed. An append that is already fsynced in its segment stays in the list, but
-/// without its bytes.
-fn release_files(partitions: &mut BTreeMap<TopicPartition, PartitionNotes>) {
-    for notes in partitions.values_mut().filter(|notes| !notes.appends.is_empty()) {
-        let synced = notes.synced.map_or(Offset::ZERO, |synced| synced.offset);
-        let needed =
-            |append: &JournaledAppend| if append.end > synced { append.bytes.len() } else { 0 };
-        let mut copy =
-            ChunkWriter::with_capacity(notes.appends.iter().map(needed).sum::<usize>().max(1));
-        for append in &mut notes.appends {
-            let (start, len) = (copy.filled(), needed(append));
-            assert_eq!(copy.append(&append.bytes[..len]), len, "the copy has space for all");
-            append.bytes = copy.share(start..start + len);
-        }
-    }
-}
-
 /// The error for a corrupt frame at this position of a file.
 fn corrupt_frame(path: &Path, position: usize) -> StorageError {
     StorageError::Corrupt {
@@ -337,7 +313,7 @@ fn corrupt_frame(path: &Path, position: usize) -> StorageError {
 /// to its own journal, because the partition may live on in another shard's journal.
 fn last_resets(files: &[FoundFile]) -> BTreeMap<TopicPartition, (usize, usize, usize)> {
     let mut resets = BTreeMap::new();
-    for (number, (_, scan, _)) in files.iter().enumerate() {
+    for (number, (_, scan)) in files.iter().enumerate() {
         for (at, frame) in &scan.frames {
             let entries = frame.entries.iter().map(|(entry, _)| entry).enumerate();
             for (index, entry) in entries.filter(|(_, entry)| entry.is_reset()) {
@@ -348,17 +324,19 @@ fn last_resets(files: &[FoundFile]) -> BTreeMap<TopicPartition, (usize, usize, u
     resets
 }
 
+/// Applies the entries of one journal to the wanted partitions, and returns those that it names.
 async fn replay_shard(
     files: &[FoundFile],
-    partitions: &mut BTreeMap<TopicPartition, PartitionNotes>,
-) -> Result<(), StorageError> {
+    found: &mut Collector,
+    is_wanted: impl Fn(TopicPartition) -> bool,
+) -> Result<BTreeSet<TopicPartition>, StorageError> {
     let mut lost: Option<StorageError> = None;
-    let done = files.iter().rposition(|(_, scan, _)| scan.has_done_mark());
+    let done = files.iter().rposition(|(_, scan)| scan.has_done_mark());
     // If the file with the last `PreviousDone` has a corrupt frame, its snapshot may be incomplete,
     // so the older files are replayed too. All partitions in any of them are then marked corrupt.
     let is_whole = |number: &usize| files[*number].1.corrupt.is_empty();
     let used = &files[done.filter(is_whole).unwrap_or(0)..];
-    let Some((path, first, _)) = used.first() else { return Ok(()) };
+    let Some((path, first)) = used.first() else { return Ok(BTreeSet::new()) };
     if done.is_none() && !first.is_first_of_start() {
         lost.get_or_insert(corrupt_frame(path, 0));
     }
@@ -369,51 +347,49 @@ async fn replay_shard(
             lost.get_or_insert(corrupt_frame(&pair[0].0, pair[0].1.end));
         }
     }
-    let (mut seen, resets) = (Vec::new(), last_resets(used));
-    for (number, file @ (path, scan, kept)) in used.iter().enumerate() {
-        let bytes = bytes_of(file).await?;
-        assert!(!scan.frames.is_empty(), "files without frames were left out");
+    let (mut seen, resets) = (BTreeSet::new(), last_resets(used));
+    for (number, (path, scan)) in used.iter().enumerate() {
         if let Some(at) = scan.corrupt.first() {
             lost.get_or_insert(corrupt_frame(path, *at));
         }
         if number > 0 && scan.is_first_of_start() {
             // A later broker start has finished earlier truncations, or records them again here.
             for partition in &seen {
-                partitions.entry(*partition).or_default().pending_truncation = None;
+                found.partitions.entry(*partition).or_default().pending_truncation = None;
             }
         }
-        for (index, (at, frame)) in scan.frames.iter().enumerate() {
-            let frame_bytes = bytes.slice(*at..*at + frame.bytes);
-            let is_last = number + 1 == used.len() && index + 1 == scan.frames.len();
-            let whole = |index| frame.is_intact(index, &frame_bytes);
+        let mut reader = Reader::open(path)?;
+        while reader.scanner.scan.end < scan.end {
+            let (at, frame, bytes) = reader.next().await?.ok_or_else(|| changed(path, scan.end))?;
+            let is_last = number + 1 == used.len() && at + frame.bytes == scan.end;
             // In the last frame, an invalid append ends its own partition's entries.
             let mut ended = Vec::new();
             for (index, (entry, data)) in frame.entries.iter().enumerate() {
-                let is_whole = whole(index);
+                if entry.kind.is_of_journal() || !is_wanted(entry.partition) {
+                    continue;
+                }
+                let is_whole = frame.is_intact(index, &bytes);
                 ended.extend((is_last && !is_whole).then_some(entry.partition));
-                if entry.kind.is_of_journal() || ended.contains(&entry.partition) {
+                if ended.contains(&entry.partition) {
                     continue;
                 }
-                seen.push(entry.partition);
-                if resets.get(&entry.partition).is_some_and(|reset| (number, *at, index) < *reset) {
-                    continue;
+                seen.insert(entry.partition);
+                if resets.get(&entry.partition).is_none_or(|reset| (number, at, index) >= *reset) {
+                    let bytes = bytes.slice(*data..*data + entry.len as usize);
+                    let bytes = if is_whole { Ok(bytes) } else { Err(bytes) };
+                    found.on_entry(entry, bytes, || corrupt_frame(path, at));
                 }
-                let notes = partitions.entry(entry.partition).or_default();
-                let bytes = frame_bytes.slice(*data..*data + entry.len as usize);
-                let bytes = if is_whole { Ok(bytes) } else { Err(bytes) };
-                notes.on_entry(entry, bytes, || corrupt_frame(path, *at));
             }
         }
-        if kept.is_none() {
-            release_files(partitions);
+        if reader.scanner.scan.corrupt != scan.corrupt {
+            return Err(changed(path, 0));
         }
     }
     if let Some(lost) = lost {
         // The lost frame may have held any partition of this journal.
-        for partition in seen {
-            let notes = partitions.entry(partition).or_default();
-            notes.corruption.get_or_insert(lost.clone());
+        for partition in &seen {
+            found.partitions.entry(*partition).or_default().corruption.get_or_insert(lost.clone());
         }
     }
-    Ok(())
+    Ok(seen)
 }

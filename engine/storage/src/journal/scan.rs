@@ -1,6 +1,6 @@
 //! Finds the frames of one journal file. It does no I/O.
 
-use crate::journal::frame::{Entry, EntryKind, FRAME_BYTES_MAX, Frame};
+use crate::journal::frame::{Entry, EntryKind, FRAME_BYTES_MAX, Frame, FrameId};
 use model::limits::DISK_BLOCK_BYTES;
 use std::ops::Range;
 
@@ -24,12 +24,28 @@ pub struct Scan {
     pub doubtful: Option<Range<usize>>,
     /// The length of the file when its first valid frame was written, or 0 if unknown.
     pub file_bytes: u64,
+    /// The position after the last frame of this or an earlier use of the file.
+    pub(super) written: usize,
+    /// The position of the first frame after the valid ones, which is left from an earlier use.
+    older: Option<usize>,
     /// Set if any shard wrote a `PreviousDone` entry during the broker start that began this
     /// journal file, which makes the older files obsolete.
     pub(super) is_committed: bool,
 }
 
 impl Scan {
+    /// Adds a frame, and forgets its predecessor unless that decides which files and entries count.
+    /// The memory of a scan then does not grow with the appends in the file.
+    pub(super) fn summarize(&mut self, next: (usize, Frame)) {
+        let decides = |frame: &Frame| {
+            frame.entries.iter().any(|(entry, _)| entry.kind.is_of_journal() || entry.is_reset())
+        };
+        if self.frames.len() > 1 && !decides(&next.1) {
+            self.frames.pop_if(|(_, last)| !decides(last));
+        }
+        self.frames.push(next);
+    }
+
     fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.frames.iter().flat_map(|(_, frame)| &frame.entries).map(|(entry, _)| entry)
     }
@@ -66,68 +82,76 @@ impl Scan {
     }
 }
 
+/// Visits the blocks of a journal file, of which the caller needs to hold only a part at a time.
+#[derive(Default)]
+pub(super) struct Scanner {
+    pub(super) scan: Scan,
+    /// The position that `step` examines next.
+    pub(super) position: usize,
+    is_identified: bool,
+    newest: Option<FrameId>,
+    /// The number of the frame that is expected at `scan.end`.
+    number: u32,
+}
+
+impl Scanner {
+    /// Examines `bytes`, which start at `position` and hold `FRAME_BYTES_MAX` or the rest of the
+    /// file. Returns the file's next frame with its position, if it starts there.
+    pub(super) fn step(&mut self, bytes: &[u8]) -> Option<(usize, Frame)> {
+        let (at, frame) = (self.position, Frame::decode(bytes));
+        self.position += DISK_BLOCK_BYTES;
+        if !self.is_identified {
+            // The first frame identifies the file. If it is corrupt, the newest frame does.
+            let ids = self.newest.into_iter().chain(frame.map(|frame| frame.id));
+            self.newest = ids.max_by_key(|id| id.sequence);
+            let FrameId { journal, sequence, file_bytes, .. } =
+                self.newest.filter(|_| at == 0 || bytes.len() <= DISK_BLOCK_BYTES)?;
+            self.scan = Scan { journal, sequence, file_bytes, ..Scan::default() };
+            (self.is_identified, self.position) = (true, 0);
+            return None;
+        }
+        let (frame, scan) = (frame?, &mut self.scan);
+        scan.written = scan.written.max(at + frame.bytes);
+        let is_own = (frame.id.journal, frame.id.sequence) == (scan.journal, scan.sequence);
+        if !is_own || frame.id.number.cmp(&self.number) != at.cmp(&scan.end) {
+            scan.older.get_or_insert(at);
+            return None;
+        }
+        if at > scan.end {
+            scan.corrupt.push(scan.end);
+        }
+        (self.number, self.position) = (frame.id.number.wrapping_add(1), at + frame.bytes);
+        (scan.end, scan.older) = (self.position, None);
+        Some((at, frame))
+    }
+}
+
 /// Finds the frames of a journal file. Accepts arbitrary bytes.
 #[must_use]
 pub fn scan(bytes: &[u8]) -> Scan {
-    let later = |from: usize| {
-        let blocks = (from..bytes.len()).step_by(DISK_BLOCK_BYTES);
-        blocks.filter_map(|at| Frame::decode(&bytes[at..]).map(|frame| (at, frame)))
-    };
-    // The first frame gives the file's journal id and sequence number. If that frame is corrupt,
-    // the frame with the highest sequence number gives them.
-    let newest = || later(0).map(|(_, frame)| frame.id).max_by_key(|id| id.sequence);
-    let Some(file) = Frame::decode(bytes).map(|frame| frame.id).or_else(newest) else {
-        return Scan::default();
-    };
-    let mut scan = Scan {
-        journal: file.journal,
-        sequence: file.sequence,
-        file_bytes: file.file_bytes,
-        ..Scan::default()
-    };
-    let mut number = 0;
-    let mut at = 0;
-    while at < bytes.len() {
-        let follows = |frame: &Frame| {
-            (frame.id.journal, frame.id.sequence, frame.id.number)
-                == (file.journal, file.sequence, number)
-        };
-        let (found, frame) = match Frame::decode(&bytes[at..]).filter(follows) {
-            Some(frame) => (at, frame),
-            None => {
-                let same = |frame: &Frame| {
-                    (frame.id.journal, frame.id.sequence) == (file.journal, file.sequence)
-                        && frame.id.number > number
-                };
-                let Some(next) = later(at + DISK_BLOCK_BYTES).find(|(_, frame)| same(frame)) else {
-                    break;
-                };
-                scan.corrupt.push(at);
-                next
-            }
-        };
-        number = frame.id.number + 1;
-        at = found + frame.bytes;
-        scan.frames.push((found, frame));
+    let mut scanner = Scanner::default();
+    while scanner.position < bytes.len() {
+        let frame = scanner.step(&bytes[scanner.position..]);
+        scanner.scan.frames.extend(frame);
     }
-    scan.end = at;
-    scan.doubtful = doubtful_frame(&scan, bytes, later(at).next().map(|(older, _)| older));
-    assert!(scan.corrupt.len() <= scan.frames.len(), "a valid frame follows each corrupt one");
-    scan
+    let start = scanner.scan.frames.last().map_or(0, |(at, _)| *at);
+    Scan { doubtful: doubtful_frame(&scanner.scan, &bytes[start..]), ..scanner.scan }
 }
 
-/// Finds an invalid last frame. `older` is the position of the first frame after the valid ones,
-/// which is left from an earlier use of the file. The bytes before it can be from that use too, so
+/// Finds an invalid last frame. `bytes` start at the last valid frame, and include the
+/// `FRAME_BYTES_MAX` after it. If the file has been used before, those can be from that use, so
 /// they count only if they resemble the head of a frame.
-fn doubtful_frame(scan: &Scan, bytes: &[u8], older: Option<usize>) -> Option<Range<usize>> {
+pub(super) fn doubtful_frame(scan: &Scan, bytes: &[u8]) -> Option<Range<usize>> {
     let (start, last) = scan.frames.last()?;
-    if !(0..last.entries.len()).all(|index| last.is_intact(index, &bytes[*start..])) {
+    if !(0..last.entries.len()).all(|index| last.is_intact(index, bytes)) {
         return Some(*start..scan.end);
     }
-    let rest = &bytes[scan.end..older.unwrap_or(bytes.len()).min(scan.end + FRAME_BYTES_MAX)];
+    let rest = bytes.get(last.bytes..)?;
+    let unclaimed = scan.older.map_or(usize::MAX, |older| older - scan.end);
+    let rest = &rest[..rest.len().min(unclaimed).min(FRAME_BYTES_MAX)];
     let used = rest.iter().rposition(|byte| *byte != 0)? + 1;
-    let has_field = |at: usize| rest.get(at..at + 8) == bytes.get(start + at..start + at + 8);
+    let has_field = |at: usize| rest.get(at..at + 8) == bytes.get(at..at + 8);
     let end = scan.end + used.next_multiple_of(DISK_BLOCK_BYTES).min(rest.len());
     let is_unreadable = rest.starts_with(&[UNREADABLE; DISK_BLOCK_BYTES]);
-    (older.is_none() || is_unreadable || has_field(0) || has_field(8)).then_some(scan.end..end)
+    (scan.older.is_none() || is_unreadable || has_field(0) || has_field(8)).then_some(scan.end..end)
 }
