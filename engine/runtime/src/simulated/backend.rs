@@ -54,6 +54,8 @@ impl Simulation {
 
     pub(crate) fn into_backend(self) -> SimulatedBackend {
         let now = Rc::new(Cell::new(Nanos(1_000_000_000)));
+        // The clock starts again, so the disk's queues do too.
+        self.disk.state.borrow_mut().device.restart();
         let mut backend = SimulatedBackend::new(self.disk, self.random, now);
         backend.stop_at_step = self.stop_at_step;
         backend.unix_offset_ms = self.unix_offset_ms;
@@ -270,7 +272,10 @@ impl SimulatedBackend {
             false => 0,
         };
         self.sequence += 1;
-        let at = Nanos(self.now.get().0 + latency_ns * (1 + state.slowness));
+        let at = match completion_time(state, self.now.get(), &slot.op, result) {
+            Some(at) => Nanos(at.0 + latency_ns / 10),
+            None => Nanos(self.now.get().0 + latency_ns * (1 + state.slowness)),
+        };
         self.events.push(Reverse((at, self.sequence, index, result)));
     }
 
@@ -320,6 +325,9 @@ impl SimulatedBackend {
                 let (start, _) = into.spare(len);
                 copy_to(&bytes, start);
                 bytes.len() as i32
+            }
+            Op::Write { pieces, .. } if state.discards_writes => {
+                pieces.iter().map(|piece| piece.len() as i32).sum()
             }
             Op::Write { pieces, position, dsync, .. } => {
                 let bytes = pieces.iter().map(|p| p.snapshot()).collect::<Vec<_>>().concat();
@@ -701,6 +709,23 @@ impl SimulatedBackend {
         }
         // The directory itself is durable only after an fsync of its parent.
         Some(Ok(()))
+    }
+}
+
+/// When a successful operation completes, if the disk has a speed.
+fn completion_time(state: &mut DiskState, now: Nanos, op: &Op, result: i32) -> Option<Nanos> {
+    let (device, bytes) = (&mut state.device, u64::try_from(result).ok()?);
+    let file = |fd: i32| state.open.get(fd as usize).map(|(node, _)| *node);
+    match *op {
+        Op::Read { fd, position, .. } => {
+            device.transfer(now, file(fd)?, position..position + bytes)
+        }
+        Op::Write { fd, position, dsync, .. } => {
+            let written = device.write(now, file(fd)?, position..position + bytes)?;
+            if dsync { device.sync(now, file(fd)?, written) } else { Some(written) }
+        }
+        Op::Sync { fd, .. } => device.sync(now, file(fd)?, now),
+        _ => None,
     }
 }
 

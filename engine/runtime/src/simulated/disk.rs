@@ -6,6 +6,7 @@
 //! torn or reordered. A file may have its old or new length, and each directory entry may refer to
 //! its old or new file. A completed `dsync` write is durable, but earlier writes may not be.
 
+use super::speed::{Device, Speed};
 use crate::generator::Random;
 use crate::lasting::TailMemory;
 use std::cell::RefCell;
@@ -132,6 +133,9 @@ pub(super) struct DiskState {
     pub(super) failing: Option<i32>,
     /// Disk latencies are multiplied by one more than this number.
     pub(super) slowness: u64,
+    pub(super) device: Device,
+    /// Set if writes store nothing.
+    pub(super) discards_writes: bool,
     pub(super) faults: Vec<Fault>,
     /// The number of operations that a fault has failed.
     pub(super) faults_triggered: u64,
@@ -572,6 +576,22 @@ impl Disk {
     /// Multiplies the latency of every operation by `times + 1`.
     pub fn set_slowness(&self, times: u64) {
         self.state.borrow_mut().slowness = times;
+    }
+
+    /// Makes operations take the time of a disk with these limits, instead of a short random time.
+    pub fn set_speed(&self, speed: Speed) {
+        self.state.borrow_mut().device.speed = Some(speed);
+    }
+
+    /// The number of operations that the disk has performed since it got a speed.
+    #[must_use]
+    pub fn operations(&self) -> u64 {
+        self.state.borrow().device.operations
+    }
+
+    /// Makes writes store nothing, for a simulation that only measures gigabytes of them.
+    pub fn discard_writes(&self) {
+        self.state.borrow_mut().discards_writes = true;
     }
 
     /// Makes one in `one_in` reads return misdirected or stale data; 0 disables this. Returns the

@@ -8,6 +8,7 @@ mod backend;
 mod disk;
 mod network;
 mod shared;
+mod speed;
 
 pub(crate) use backend::SimulatedBackend;
 pub use backend::{Simulation, Stopped};
@@ -15,3 +16,4 @@ pub use disk::{Disk, Fault, SavedFile, Verb};
 pub use network::Link;
 pub(crate) use network::{CoreId, MachineId};
 pub(crate) use shared::{Body, MachineClock, Place, Shared, ThreadSpawn};
+pub use speed::Speed;
