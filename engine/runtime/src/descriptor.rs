@@ -14,6 +14,8 @@ pub(crate) struct Descriptor {
     fd: OwnedFd,
     /// The device that holds the file. The epoll back end looks it up once.
     pub(crate) device: OnceLock<u64>,
+    /// Whether RWF_DSYNC is reliable on the file's file system. The first durable write looks it up.
+    pub(crate) has_reliable_dsync: OnceLock<bool>,
     /// The ID of the epoll instance that last registered the socket, or 0.
     pub(crate) poller: AtomicU64,
 }
@@ -27,7 +29,8 @@ impl Descriptor {
     pub(crate) unsafe fn own(fd: RawFd) -> Arc<Self> {
         // SAFETY: the caller guarantees that `fd` is open and that nothing else closes it.
         let fd = unsafe { std::os::fd::FromRawFd::from_raw_fd(fd) };
-        Arc::new(Self { fd, device: OnceLock::new(), poller: AtomicU64::new(0) })
+        let (device, has_reliable_dsync) = (OnceLock::new(), OnceLock::new());
+        Arc::new(Self { fd, device, has_reliable_dsync, poller: AtomicU64::new(0) })
     }
 
     pub(crate) fn raw(&self) -> RawFd {

@@ -46,6 +46,20 @@ fn fall_back_if_unaligned(fd: RawFd) -> bool {
     unsafe { libc::fcntl(fd, libc::F_SETFL, libc::fcntl(fd, libc::F_GETFL) & !libc::O_DIRECT) == 0 }
 }
 
+/// Whether the file is on ext4 or XFS, where a write with RWF_DSYNC is known to be durable.
+///
+/// On a device with FUA or without a volatile cache, Linux can complete an asynchronous direct write
+/// without calling the file system's fsync. btrfs has then not committed the metadata that locates
+/// the new blocks. A stacked file system, such as overlayfs, can have btrfs below it.
+#[cold]
+fn has_reliable_dsync(fd: RawFd) -> bool {
+    // SAFETY: `statfs` is a plain C structure, for which all zeroes is a valid value.
+    let mut stat: libc::statfs = unsafe { std::mem::zeroed() };
+    // SAFETY: the descriptor is open, and `stat` is valid for the call to write.
+    let is_known = unsafe { libc::fstatfs(fd, &raw mut stat) } == 0;
+    is_known && matches!(stat.f_type, libc::EXT4_SUPER_MAGIC | libc::XFS_SUPER_MAGIC)
+}
+
 impl File {
     /// Takes ownership of a descriptor that open(2) has just returned.
     fn opened(fd: RawFd, direct: bool) -> Self {
@@ -172,19 +186,23 @@ impl File {
         }
     }
 
-    /// Writes all `pieces` contiguously at `position`. With `dsync` (RWF_DSYNC), these bytes are
-    /// durable on return, but earlier writes may not be.
+    /// Writes all `pieces` contiguously at `position`. With `dsync`, these bytes are durable on
+    /// return, but earlier writes may not be. That takes one write with RWF_DSYNC on ext4 and XFS,
+    /// and a write and an fdatasync on every other file system.
     ///
     /// A short write is continued. `pieces` is left empty for reuse.
     ///
     /// # Errors
-    /// As pwritev2(2). After an error the contents of the range are unknown.
+    /// As pwritev2(2), or EIO if the fdatasync fails. After an error the contents of the range are
+    /// unknown.
     pub async fn write_at(
         &self,
         pieces: &mut Vec<DiskRange>,
         mut position: u64,
         dsync: bool,
     ) -> io::Result<()> {
+        let needs_fdatasync = dsync && !self.has_reliable_dsync();
+        let dsync = dsync && !needs_fdatasync;
         while !pieces.is_empty() {
             let taken = std::mem::take(pieces);
             let (result, op) =
@@ -219,7 +237,17 @@ impl File {
                 });
             }
         }
+        if needs_fdatasync && self.sync(true).await.is_err() {
+            // The kernel may have dropped earlier writes, too. The error must therefore not look
+            // like a full disk, which the caller retries.
+            return Err(io::Error::from_raw_os_error(libc::EIO));
+        }
         Ok(())
+    }
+
+    fn has_reliable_dsync(&self) -> bool {
+        let look_up = || has_reliable_dsync(self.fd);
+        self.descriptor.as_ref().is_none_or(|real| *real.has_reliable_dsync.get_or_init(look_up))
     }
 
     /// Makes every completed write durable, and also all metadata unless `data_only` is set.

@@ -23,7 +23,7 @@ pub(crate) enum Op {
         position: u64,
         len_max: usize,
     },
-    /// Writes `pieces` at `position`. With `dsync`, the write is durable when it completes.
+    /// Writes `pieces` at `position`. `dsync` sets RWF_DSYNC; see `File::write_at`.
     Write {
         fd: RawFd,
         pieces: Vec<DiskRange>,

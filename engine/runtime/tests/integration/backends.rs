@@ -10,6 +10,7 @@ use runtime::{Io, Runtime, both, clock, fs, io_counters, timer};
 use std::cell::Cell;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::path::Path;
 use std::pin::pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
@@ -44,6 +45,8 @@ mod io_uring {
         a_send_stays_in_flight_until_the_peer_has_read_it,
         a_refused_connection_is_an_error_and_a_dropped_listener_frees_its_port,
         a_dropped_write_never_lands_in_the_file_that_reuses_its_descriptor,
+        durable_write_adds_an_fdatasync_except_on_ext4_and_xfs,
+        failed_fdatasync_of_a_durable_write_is_an_io_error_whatever_its_cause,
         file_range_is_sent_whole_and_without_reads_to_a_peer_that_stalls,
         every_send_of_a_range_verifies_the_pages_that_it_sends,
         a_send_of_a_range_fails_if_the_file_is_truncated_or_the_peer_closes,
@@ -263,5 +266,39 @@ fn a_send_of_a_range_fails_if_the_file_is_truncated_or_the_peer_closes() {
         let (result, received) = send_late(&range, || writable.set_len(20_000_000).unwrap()).await;
         assert_eq!(result.unwrap_err().kind(), std::io::ErrorKind::InvalidData);
         assert!(expected.starts_with(&received) && received.len() < expected.len());
+    });
+}
+
+/// Writes one block, and returns the number of operations that the write took.
+async fn write_block(path: &Path, dsync: bool) -> std::io::Result<u64> {
+    let file = File::create(path, true).await.unwrap();
+    let mut writer = ChunkWriter::with_capacity(4096);
+    writer.append(&[7; 4096]);
+    let before = io_counters().submissions;
+    file.write_at(&mut vec![writer.disk_range(0..4096)], 0, dsync).await?;
+    Ok(io_counters().submissions - before)
+}
+
+#[test]
+fn durable_write_adds_an_fdatasync_except_on_ext4_and_xfs() {
+    on_backend(async || {
+        for parent in ["/dev/shm", env!("CARGO_TARGET_TMPDIR")] {
+            let kind = testkit::Command::new("stat").args(["-fc%T", parent]).output().unwrap();
+            let is_reliable = kind.stdout.starts_with(b"ext") || kind.stdout.starts_with(b"xfs");
+            let dir = testkit::TempDir::under(Path::new(parent));
+            let path = dir.path().join("file");
+            assert_eq!(write_block(&path, false).await.unwrap(), 1, "{parent}");
+            let operations = write_block(&path, true).await.unwrap();
+            assert_eq!(operations, if is_reliable { 1 } else { 2 }, "{parent}");
+        }
+    });
+}
+
+/// The null device accepts writes, and fails an fdatasync with EINVAL.
+#[test]
+fn failed_fdatasync_of_a_durable_write_is_an_io_error_whatever_its_cause() {
+    on_backend(async || {
+        let error = write_block(Path::new("/dev/null"), true).await.unwrap_err();
+        assert_eq!(error.raw_os_error(), Some(libc::EIO));
     });
 }
