@@ -1,4 +1,4 @@
-//! Page-aligned memory that the kernel, this thread and other threads can share without copying.
+//! Block-aligned memory that the kernel, this thread and other threads can share without copying.
 //!
 //! A `Chunk` is written front to back by its single `ChunkWriter`. Written bytes are immutable and
 //! may be shared as `SharedBytes`, also across threads. A `DiskRange` selects bytes for a disk
@@ -7,6 +7,7 @@
 
 pub(crate) use crate::lasting::{ALIGNMENT, HUGE_PAGE_BYTES};
 use crate::lasting::{ChunkHeader, LABEL_BYTES, Part, TailMemory};
+use crate::pages::whole_pages_bytes;
 use crossbeam::queue::SegQueue;
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::collections::VecDeque;
@@ -52,7 +53,7 @@ impl Drop for Extent {
     }
 }
 
-/// A page-aligned block of memory with a fixed capacity.
+/// Memory with a fixed capacity, aligned for direct I/O.
 pub(crate) struct Chunk {
     start: NonNull<u8>,
     capacity: usize,
@@ -169,9 +170,10 @@ impl Drop for Chunk {
                     // not change their contents.
                     unsafe { libc::madvise(extent.cast(), keeps.layout.size(), advice) };
                 }
-                // SAFETY: the range consists of whole pages that only this chunk used. The chunk is
+                let bytes = whole_pages_bytes(self.capacity);
+                // SAFETY: `make_chunk` gave these whole pages to this chunk alone. The chunk is
                 // being dropped, so no reader of the discarded contents remains.
-                unsafe { libc::madvise(start.cast(), self.capacity, libc::MADV_DONTNEED) };
+                unsafe { libc::madvise(start.cast(), bytes, libc::MADV_DONTNEED) };
             }
         }
     }
@@ -574,16 +576,18 @@ impl ChunkPool {
             return Chunk::new(self.chunk_bytes);
         }
         let capacity = self.chunk_bytes.next_multiple_of(ALIGNMENT);
+        // Chunks share no page, because a dropped chunk discards the contents of its pages.
+        let stride = whole_pages_bytes(capacity);
         // An extent (one huge-page allocation) fits at least 16 chunks, so little of it is unused.
-        let extent_bytes = (16 * capacity).next_multiple_of(HUGE_PAGE_BYTES);
+        let extent_bytes = (16 * stride).next_multiple_of(HUGE_PAGE_BYTES);
         let (extent, at) = match self.extent.take() {
-            Some((extent, at)) if at + capacity <= extent_bytes => (extent, at),
+            Some((extent, at)) if at + stride <= extent_bytes => (extent, at),
             _ => (Arc::new(Extent::new(extent_bytes)), 0),
         };
-        // SAFETY: `at + capacity` is at most the size of the extent, so the pointer is inside its
+        // SAFETY: `at + stride` is at most the size of the extent, so the pointer is inside its
         // allocation.
         let start = unsafe { extent.start.add(at) };
-        self.extent = Some((Arc::clone(&extent), at + capacity));
+        self.extent = Some((Arc::clone(&extent), at + stride));
         Chunk { start, capacity, source: Source::Extent { extent_ref: extent } }
     }
 
@@ -651,7 +655,7 @@ impl ChunkPool {
         self.chunks_allocated -= usize::from(writer.capacity() == self.chunk_bytes);
     }
 
-    /// The size of a chunk before it is rounded up to whole pages.
+    /// The size of a chunk before it is rounded up to `ALIGNMENT`.
     pub(crate) fn chunk_bytes(&self) -> usize {
         self.chunk_bytes
     }
@@ -734,6 +738,22 @@ mod tests {
         let left = resident();
         assert!((4..=128).contains(&left), "{left} KiB of its huge page are left");
         assert_eq!(kept.bytes(), b"stays");
+    }
+
+    #[test]
+    fn dropped_chunk_leaves_its_neighbours_intact_with_any_page_size() {
+        for (page_kib, chunk_kib) in [(4, 1060), (16, 1060), (64, 1060), (64, 4), (256, 128)] {
+            crate::pages::EMULATED_BYTES.set(page_kib * 1024);
+            let content = vec![7; chunk_kib * 1024];
+            let mut pool = ChunkPool::of_huge_pages(content.len(), usize::MAX, 0);
+            let mut chunks: Vec<_> = (0..20).map(|_| pool.allocate()).collect();
+            chunks.iter_mut().for_each(|chunk| assert_eq!(chunk.append(&content), content.len()));
+            // Each chunk is checked after its predecessor has been dropped.
+            for chunk in chunks {
+                assert!(chunk.bytes() == content, "{chunk_kib} KiB in pages of {page_kib} KiB");
+                assert!(chunk.at(0).addr().is_multiple_of(page_kib * 1024));
+            }
+        }
     }
 
     #[test]

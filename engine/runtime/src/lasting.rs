@@ -7,6 +7,7 @@
 #![allow(clippy::disallowed_methods)]
 #![allow(unsafe_code)]
 
+use crate::pages::page_bytes;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -18,10 +19,11 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 
-/// The size multiple and alignment that direct I/O requires.
+/// The size multiple and alignment that direct I/O requires. A page can be larger.
 pub(crate) const ALIGNMENT: usize = 4096;
 
-/// The size of a transparent huge page.
+/// The size of a transparent huge page where pages have 4 KiB. It is a multiple of every page size,
+/// so on other kernels a range of this size merely uses small pages.
 pub(crate) const HUGE_PAGE_BYTES: usize = 2 * 1024 * 1024;
 
 /// The size of a chunk's label, which describes its contents. The writer defines the format.
@@ -252,11 +254,12 @@ impl TailMemory {
                 HEAD_BYTES + units.start * ChunkHeader::SIZE..HEAD_BYTES + end * ChunkHeader::SIZE,
             )?;
             allocate_in(file, bytes.clone())?;
+            let first_page = bytes.start - bytes.start % page_bytes();
             // SAFETY: both ranges are in the mapping, which is aligned to huge pages and ends with
             // one. Their contents stay, and a refusal only means page faults or small pages.
             unsafe {
-                let start = self.map.add(bytes.start).as_ptr();
-                libc::madvise(start.cast(), bytes.len(), libc::MADV_POPULATE_WRITE);
+                let start = self.map.add(first_page).as_ptr();
+                libc::madvise(start.cast(), bytes.end - first_page, libc::MADV_POPULATE_WRITE);
                 if is_huge {
                     let page = self.map.add(bytes.end - HUGE_PAGE_BYTES).as_ptr();
                     libc::madvise(page.cast(), HUGE_PAGE_BYTES, libc::MADV_COLLAPSE);
@@ -487,7 +490,8 @@ impl Head {
 }
 
 /// Frees the pages of the allocation units `start..end` of a tail cache file by punching a hole. An
-/// `end` of `None` means the end of the file.
+/// `end` of `None` means the end of the file. If other units share a page with the range, the
+/// kernel keeps that page and their bytes.
 pub(crate) fn release_units(
     file: &File,
     units: usize,

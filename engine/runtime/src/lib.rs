@@ -36,6 +36,7 @@ pub mod notify;
 mod op;
 mod open_options;
 pub mod page_cache;
+mod pages;
 mod pipe;
 pub mod process;
 pub mod random;

@@ -4,8 +4,9 @@
 //! at any time. A range carries its check, which every send applies to the bytes that it sends.
 #![allow(unsafe_code)]
 
-use crate::buffer::{ChunkWriter, HUGE_PAGE_BYTES, SharedBytes};
+use crate::buffer::{ChunkWriter, SharedBytes};
 use crate::file::{File, OpenOptions};
+use crate::pages;
 use crate::thread_core::with_simulation;
 use std::cell::RefCell;
 use std::io;
@@ -66,13 +67,12 @@ pub struct FileRange {
 /// The size of the pages of the page cache.
 #[must_use]
 pub fn page_bytes() -> u64 {
-    // SAFETY: the call takes and returns only numbers.
-    with_simulation(|_| 4096).unwrap_or_else(|| unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as u64)
+    with_simulation(|_| 4096).unwrap_or_else(pages::page_bytes) as u64
 }
 
 fn evict(file: &File, range: &Range<u64>) {
     // The kernel keeps a folio that the range covers only in part.
-    let folio = HUGE_PAGE_BYTES as u64;
+    let folio = pages::folio_bytes_max() as u64;
     let (start, end) = (range.start / folio * folio, range.end.next_multiple_of(folio));
     let (at, len) = (start as libc::off_t, (end - start) as libc::off_t);
     if file.descriptor().is_some() {
