@@ -85,7 +85,7 @@ fn run(verb: Verb) -> Done {
             simulations::long_process_test("bounded", "WEIR_CONNECTIONS", connections, 1)
         }
         Verb::PowerCut { images, seed } => {
-            simulations::long_process_test("survives_a_power_cut", "WEIR_IMAGES", images, seed)
+            simulations::long_process_test("power_cut::matrix", "WEIR_IMAGES", images, seed)
         }
         Verb::Mutants { only, runs, update, budget } => mutants::run(&only, runs, update, budget),
         Verb::Bench { counts: true, .. } => work_counts::check(),

@@ -210,10 +210,10 @@ pub(crate) enum Verb {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Simulate power cuts under ext4, XFS and btrfs, on a device that records every write (needs root)
+    /// Simulate power cuts under ext4, XFS and btrfs, with and without a volatile write cache, on io_uring and epoll (needs root)
     PowerCut {
-        /// Crash images to build, mount and check
-        #[arg(long, default_value_t = 200)]
+        /// Crash images to build, mount and check for each of the 12 combinations
+        #[arg(long, default_value_t = 50)]
         images: u64,
         /// The seed of the load and the images
         #[arg(long, default_value_t = 1)]

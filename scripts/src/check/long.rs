@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 /// A part of the long check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Part {
-    /// Every test that does I/O, on io_uring and on epoll, the real clients on epoll, and the tests of single responses against a cluster of one
+    /// Every test that does I/O, on io_uring and on epoll, the real clients on epoll, the matrix of power cuts, and the tests of single responses against a cluster of one
     Backends,
     /// The tests that compare times, such as the delay that one client causes for others
     Timing,
@@ -54,6 +54,7 @@ enum Step {
     /// A subcommand of xtask, and the programs that it needs.
     Xtask(&'static [&'static str], &'static [&'static str]),
     Backends,
+    PowerCut,
     Timing,
     Loadgen,
     Simulations,
@@ -71,7 +72,7 @@ impl Part {
     fn steps(self) -> Vec<Step> {
         use Step::Xtask;
         match self {
-            Self::Backends => vec![Step::Backends],
+            Self::Backends => vec![Step::Backends, Step::PowerCut],
             Self::Timing => vec![Step::Timing],
             Self::Loadgen => vec![Step::Loadgen, Xtask(&["fidelity"], &["python3"])],
             Self::Simulations => vec![Step::Simulations],
@@ -157,7 +158,8 @@ pub(crate) fn verbs(parts: &[Part]) -> Vec<&'static [&'static str]> {
             needs.iter().all(|program| is_installed(program)).then_some(args)
         }
         Step::Backends => Some(&["compat"][..]),
-        Step::Timing
+        Step::PowerCut
+        | Step::Timing
         | Step::Loadgen
         | Step::Simulations
         | Step::Comparators
@@ -185,6 +187,7 @@ pub(crate) fn run(parts: &[Part], budget: Duration, mutants: Option<&str>) -> Do
                 None => run_within(&mut report, prebuilt(args), left),
             },
             Step::Backends => run_on_both_backends(&mut report, &tests, deadline),
+            Step::PowerCut => run_tier(&mut report, &tests, Tier::PowerCut, cores(), deadline),
             Step::Timing => run_tier(&mut report, &tests, Tier::Timing, cores(), deadline),
             Step::Loadgen => run_tier(&mut report, &tests, Tier::Loadgen, 1, deadline),
             Step::Simulations => {

@@ -46,7 +46,7 @@ const QUICK: [&str; 8] = [
 /// The number of additional seeds that each simulation runs in one batch. Each is below the
 /// simulation's default number of seeds; with at least the default, a simulation also asserts how
 /// often every kind of fault occurred.
-const SEEDS: [(&str, u64); 12] = [
+const SEEDS: [(&str, u64); 13] = [
     ("quorum", 2),
     ("tiered", 1),
     ("bucket", 2),
@@ -54,6 +54,7 @@ const SEEDS: [(&str, u64); 12] = [
     ("replicated", 4),
     ("cluster", 4),
     ("compaction", 2),
+    ("disks", 2),
     ("storage", 40),
     ("node", 40),
     ("groups", 60),
@@ -90,6 +91,8 @@ pub(crate) enum Tier {
     Loadgen,
     /// The part `simulations` of the long check.
     Simulations,
+    /// The part `backends` of the long check. Each of these tests chooses its own back end.
+    PowerCut,
     /// Another command, which sets up a peer for the test.
     Other,
 }
@@ -102,6 +105,7 @@ impl Tier {
             Some("cargo xtask check --long --parts timing") => Ok(Self::Timing),
             Some("cargo xtask check --long --parts loadgen") => Ok(Self::Loadgen),
             Some("cargo xtask check --long --parts simulations") => Ok(Self::Simulations),
+            Some("cargo xtask check --long --parts backends") => Ok(Self::PowerCut),
             Some("cargo xtask differential" | "docs/operations/object-store.md") => Ok(Self::Other),
             _ => Err(format!(
                 "no check runs it, because it is ignored with {text:?}; write \
@@ -186,7 +190,7 @@ impl Test {
             "storage",
             "weir",
         ];
-        packages.contains(&self.package.as_str())
+        self.tier != Tier::PowerCut && packages.contains(&self.package.as_str())
     }
 
     pub(crate) fn job(&self) -> Job {

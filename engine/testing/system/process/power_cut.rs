@@ -5,8 +5,10 @@
 //! records block writes and flushes in order, and the client records the flush count at each
 //! acknowledgement. A crash image has all writes before some flush, plus any subset of later
 //! writes, each dropped, torn at a 512-byte boundary, or kept. Each image is mounted and served
-//! again, and must contain every batch acknowledged before that flush. The tests need root, FUSE,
-//! loop devices and mkfs; without them, the check lists them as skipped.
+//! again, and must contain every batch acknowledged before that flush. A device without a volatile
+//! cache receives no flushes, so each of its writes counts as one.
+//!
+//! The tests need root, FUSE, loop devices and mkfs; without them, the check lists them as skipped.
 
 use crate::common::{BrokerExt, Client, batch, default_broker, require, temporary};
 use fuser::{
@@ -39,14 +41,38 @@ const LOAD_BYTES: usize = 60 << 20;
 const PARTITIONS: i32 = 6;
 const IMAGE: INodeNo = INodeNo(2);
 
+/// Whether a device has a volatile cache. The kernel takes other paths for a durable write if it has
+/// none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum WriteCache {
+    #[default]
+    WriteBack,
+    WriteThrough,
+}
+
 #[derive(Default)]
 struct Device {
+    cache: WriteCache,
     bytes: Vec<u8>,
     writes: Vec<(u64, Vec<u8>)>,
     /// For each flush, the number of writes that preceded it.
     flushes: Vec<usize>,
     /// While set, every write and flush fails with EIO.
     is_failing: bool,
+}
+
+impl Device {
+    fn write(&mut self, offset: u64, bytes: Vec<u8>) {
+        self.bytes[offset as usize..][..bytes.len()].copy_from_slice(&bytes);
+        self.writes.push((offset, bytes));
+        if self.cache == WriteCache::WriteThrough {
+            self.flush();
+        }
+    }
+
+    fn flush(&mut self) {
+        self.flushes.push(self.writes.len());
+    }
 }
 
 struct DeviceFs(Arc<Mutex<Device>>);
@@ -124,9 +150,7 @@ impl Filesystem for DeviceFs {
             reply.error(Errno::EIO);
             return;
         }
-        let from = offset as usize;
-        device.bytes[from..from + data.len()].copy_from_slice(data);
-        device.writes.push((offset, data.to_vec()));
+        device.write(offset, data.to_vec());
         reply.written(data.len() as u32);
     }
 
@@ -140,8 +164,7 @@ impl Filesystem for DeviceFs {
             reply.error(Errno::EIO);
             return;
         }
-        let writes = device.writes.len();
-        device.flushes.push(writes);
+        device.flush();
         reply.ok();
     }
 
@@ -156,10 +179,7 @@ impl Filesystem for DeviceFs {
         reply: ReplyEmpty,
     ) {
         // The loop device uses fallocate to discard or zero a range.
-        let mut device = self.0.lock().unwrap();
-        let (from, to) = (offset as usize, (offset + length).min(DEVICE_BYTES) as usize);
-        device.bytes[from..to].fill(0);
-        device.writes.push((offset, vec![0; to - from]));
+        self.0.lock().unwrap().write(offset, vec![0; length.min(DEVICE_BYTES - offset) as usize]);
         reply.ok();
     }
 }
@@ -192,11 +212,44 @@ impl Drop for Mounted {
     }
 }
 
+/// The `write_cache` setting of a loop device. It outlasts the use of the device, so dropping this
+/// value restores the default.
+struct CacheSetting(PathBuf);
+
+impl CacheSetting {
+    fn set(mounted: &Mounted, cache: WriteCache) -> Self {
+        let source = Command::new("findmnt").args(["-no", "SOURCE"]).arg(&mounted.0).output();
+        let source = String::from_utf8(source.unwrap().stdout).unwrap();
+        let number = source.trim().strip_prefix("/dev/loop").expect("a loop device is mounted");
+        let path = PathBuf::from(format!("/sys/block/loop{number}/queue/write_cache"));
+        let wanted = match cache {
+            WriteCache::WriteBack => "write back",
+            WriteCache::WriteThrough => "write through",
+        };
+        // A container's sysfs can be read-only, which matters only if the value has to change.
+        let _ = std::fs::write(&path, wanted);
+        if !std::fs::read_to_string(&path).is_ok_and(|found| found.trim() == wanted) {
+            unavailable(format!("{} cannot be set to {wanted}", path.display()));
+        }
+        Self(path)
+    }
+}
+
+impl Drop for CacheSetting {
+    fn drop(&mut self) {
+        let _ = std::fs::write(&self.0, "write back");
+    }
+}
+
 fn start(dirs: impl AsRef<Path>) -> Broker {
+    start_on_backend(dirs, "auto")
+}
+
+fn start_on_backend(dirs: impl AsRef<Path>, io: &str) -> Broker {
     default_broker(&["--weir.shards", "1", "--log.segment.bytes", "1048576"])
         .args(["--weir.journal.bytes", "25165824", "--weir.tail.cache.bytes", "8388608"])
         // The simulated power loss does not clear shared memory.
-        .args(["--weir.tail.shared", "none"])
+        .args(["--weir.tail.shared", "none", "--weir.io", io])
         .log_dirs(dirs)
         .start()
 }
@@ -323,6 +376,8 @@ impl Disk {
         require(Command::new(file_system.mkfs).args(file_system.mkfs_args).arg(&disk));
         let mounted = Mounted::new(file_system, &disk, dir.path().join("mnt"))
             .unwrap_or_else(|| unavailable("loop devices cannot be mounted here"));
+        // A test that was killed may have left the loop device without a cache.
+        drop(CacheSetting::set(&mounted, WriteCache::WriteBack));
         Self { mounted, session, device, dir }
     }
 }
@@ -428,35 +483,74 @@ fn flush_settings_sync_written_records() {
 #[test]
 #[ignore = "needs root, FUSE and mkfs.ext4: cargo xtask check"]
 fn acknowledged_data_survives_a_power_cut_on_ext4() {
-    survives_power_cuts(&EXT4, 12);
+    survives_power_cuts(&EXT4, WriteCache::WriteBack, "auto", 12);
 }
 
 #[test]
 #[ignore = "needs root, FUSE and mkfs.xfs: cargo xtask check"]
 fn acknowledged_data_survives_a_power_cut_on_xfs() {
-    survives_power_cuts(&XFS, 4);
+    survives_power_cuts(&XFS, WriteCache::WriteBack, "auto", 4);
 }
 
+/// In this combination, a direct write with RWF_DSYNC through io_uring is not durable.
 #[test]
 #[ignore = "needs root, FUSE and mkfs.btrfs: cargo xtask check"]
-fn acknowledged_data_survives_a_power_cut_on_btrfs() {
-    survives_power_cuts(&BTRFS, 4);
+fn acknowledged_data_survives_a_power_cut_on_btrfs_without_a_volatile_cache() {
+    survives_power_cuts(&BTRFS, WriteCache::WriteThrough, "auto", 4);
+}
+
+/// Every combination of a file system, a kind of device and an I/O back end.
+mod matrix {
+    macro_rules! combinations {
+        ($($test:ident: $file_system:ident, $cache:ident, $io:literal;)*) => {$(
+            #[test]
+            #[ignore = "needs root, FUSE and mkfs: cargo xtask check --long --parts backends"]
+            fn $test() {
+                super::survives_power_cuts(&super::$file_system, super::WriteCache::$cache, $io, 12);
+            }
+        )*};
+    }
+
+    combinations! {
+        ext4_write_back_on_io_uring: EXT4, WriteBack, "uring";
+        ext4_write_back_on_epoll: EXT4, WriteBack, "epoll";
+        ext4_write_through_on_io_uring: EXT4, WriteThrough, "uring";
+        ext4_write_through_on_epoll: EXT4, WriteThrough, "epoll";
+        xfs_write_back_on_io_uring: XFS, WriteBack, "uring";
+        xfs_write_back_on_epoll: XFS, WriteBack, "epoll";
+        xfs_write_through_on_io_uring: XFS, WriteThrough, "uring";
+        xfs_write_through_on_epoll: XFS, WriteThrough, "epoll";
+        btrfs_write_back_on_io_uring: BTRFS, WriteBack, "uring";
+        btrfs_write_back_on_epoll: BTRFS, WriteBack, "epoll";
+        btrfs_write_through_on_io_uring: BTRFS, WriteThrough, "uring";
+        btrfs_write_through_on_epoll: BTRFS, WriteThrough, "epoll";
+    }
 }
 
 /// Produces on the file system, then simulates power cuts and asserts that the disk image of each
 /// one has every batch acknowledged before the cut. Checks `images` images, or the number in
-/// `WEIR_IMAGES` if that is set.
-fn survives_power_cuts(file_system: &'static FileSystem, images: u64) {
+/// `WEIR_IMAGES` if that is set. `io` is the value of `weir.io`.
+fn survives_power_cuts(file_system: &'static FileSystem, cache: WriteCache, io: &str, images: u64) {
+    if io == "uring"
+        && let Err(why) = runtime::check_uring()
+    {
+        unavailable(why);
+    }
     let number = |name: &str| std::env::var(name).ok().and_then(|n| n.parse().ok());
     let (images, seed) =
         (number("WEIR_IMAGES").unwrap_or(images), number("WEIR_SEED").unwrap_or(1));
     let Disk { mounted, session, device, dir } = Disk::mount(file_system);
-    let broker = start(mounted.0.join("data"));
+    device.lock().unwrap().cache = cache;
+    let setting = CacheSetting::set(&mounted, cache);
+    let broker = start_on_backend(mounted.0.join("data"), io);
     let before = device.lock().unwrap().flushes.len();
     let acked = load(&broker.address, &device, seed);
     drop(broker);
+    drop(setting);
     drop(mounted);
-    let device = std::mem::take(&mut *device.lock().unwrap());
+    // The file system can outlive its unmount, as in a mount namespace that has copied the mount.
+    let removed = Device { is_failing: true, ..Device::default() };
+    let device = std::mem::replace(&mut *device.lock().unwrap(), removed);
     drop(session);
     let mut random = Random::new(seed);
     let (mut checked, image) = (0, dir.path().join("crash.img"));
@@ -465,7 +559,7 @@ fn survives_power_cuts(file_system: &'static FileSystem, images: u64) {
         write_image(&device, flush, &mut random, &image);
         let mounted = Mounted::new(file_system, &image, dir.path().join("crash"));
         let mounted = mounted.expect("the file system recovers");
-        let broker = start(mounted.0.join("data"));
+        let broker = start_on_backend(mounted.0.join("data"), io);
         let mut client = broker.client();
         let found: Vec<_> = (0..PARTITIONS).map(|p| fetch_all(&mut client, p)).collect();
         for acked in acked.iter().filter(|acked| acked.flushes <= flush + 1) {
@@ -481,7 +575,7 @@ fn survives_power_cuts(file_system: &'static FileSystem, images: u64) {
         drop(broker);
     }
     println!(
-        "{}: {images} crash images of {} writes and {} flushes: {checked} acknowledged batches found; seed {seed}",
+        "{}, {cache:?}, weir.io={io}: {images} crash images of {} writes and {} flushes: {checked} acknowledged batches found; seed {seed}",
         file_system.mkfs,
         device.writes.len(),
         device.flushes.len()
