@@ -2,6 +2,8 @@
 
 /// A shard above this utilization is saturated.
 const SATURATED: f64 = 0.85;
+/// A doubling has spread a shard's load if both of the resulting shards have this utilization.
+const SPREAD_MIN: f64 = 0.2;
 /// Shards are merged only if each remaining one would stay below this utilization.
 const MERGED_MAX: f64 = 0.6;
 /// The number of active shards grows once the samples with a saturated shard outnumber those
@@ -45,7 +47,7 @@ impl ScalingPolicy {
     pub(crate) fn on_sample(&mut self, utilization: &[f64]) -> Option<usize> {
         let active = utilization.len();
         self.samples_since_shrinking = self.samples_since_shrinking.saturating_add(1);
-        self.saturated = match active < self.max && utilization.iter().any(|one| *one > SATURATED) {
+        self.saturated = match active < self.max && self.would_growth_help(utilization) {
             true => self.saturated + 1,
             false => self.saturated.saturating_sub(1),
         };
@@ -60,6 +62,18 @@ impl ScalingPolicy {
         let fewer = fewer.filter(|_| self.underused >= self.samples_to_shrink)?;
         (self.underused, self.samples_since_shrinking) = (0, 0);
         Some(fewer)
+    }
+
+    /// Whether a shard is saturated by a load that more shards are likely to spread.
+    ///
+    /// A doubling divides each shard's partitions between it and one new shard, its sibling. If the
+    /// sibling of a saturated shard is nearly idle, the last doubling did not spread that load, as
+    /// when one partition causes it. Another one would only add journals and their fsyncs.
+    fn would_growth_help(&self, utilization: &[f64]) -> bool {
+        let active = utilization.len();
+        let has_spread = |shard: usize| utilization[(shard + active / 2) % active] >= SPREAD_MIN;
+        let mut saturated = (0..active).filter(|shard| utilization[*shard] > SATURATED);
+        saturated.any(|shard| active <= self.min || has_spread(shard))
     }
 
     fn on_growth(&mut self) {
@@ -109,6 +123,35 @@ mod tests {
             changes(3, 14, up_and_down),
             [(4, 6), (8, 12), (12, 14), (60, 12), (100, 6), (140, 3)]
         );
+    }
+
+    /// The number of active shards after each phase of a load. A phase has the partitions that each
+    /// saturate a shard, and a further load in cores that spreads evenly.
+    fn active_after(min: usize, phases: &[(&[usize], f64)]) -> Vec<usize> {
+        let (mut policy, mut active) = (ScalingPolicy::new(min, 128), min);
+        let run = |(hot, cores): &(&[usize], f64)| {
+            for _ in 0..1000 {
+                let mut utilization = vec![(cores / active as f64).min(1.0); active];
+                hot.iter().for_each(|partition| utilization[partition % active] = 1.0);
+                active = policy.on_sample(&utilization).unwrap_or(active);
+            }
+            active
+        };
+        phases.iter().map(run).collect()
+    }
+
+    #[test]
+    fn growth_stops_after_a_doubling_that_does_not_spread_the_load() {
+        for partition in 0..8 {
+            assert_eq!(active_after(1, &[(&[partition], 0.0), (&[partition], 0.3)]), [2, 2]);
+            assert_eq!(active_after(3, &[(&[partition], 0.3)]), [6]);
+        }
+        assert_eq!(active_after(1, &[(&[4, 5, 6, 7], 0.0)]), [8]);
+    }
+
+    #[test]
+    fn growth_resumes_when_a_load_that_spreads_joins_a_saturated_partition() {
+        assert_eq!(active_after(1, &[(&[5], 0.0), (&[5], 1.5), (&[], 0.1)]), [2, 8, 1]);
     }
 
     #[test]
