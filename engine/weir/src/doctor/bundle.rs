@@ -2,15 +2,12 @@
 //! into a gzip-compressed tar archive.
 
 use super::check::{Check, Findings};
-use super::job::time_until;
-use super::network;
+use super::{metrics, network};
 use config::Config;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use http::HttpRequest;
 use runtime::clock::{self, Nanos};
 use std::io::{self, Write};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
@@ -20,18 +17,13 @@ const METRICS: &str = "bundle.metrics";
 
 /// Adds to the support bundle the metrics of the local node that runs with these settings.
 pub(super) async fn local_metrics(config: &Config, deadline: Nanos, findings: &Findings) {
-    let Some(mut address) = config.metrics_listen.filter(|address| address.port() > 0) else {
+    let Some(address) = metrics::local_address(config) else {
         let value = "the bundle has no metrics of this node, which has no fixed metrics port";
         return findings.add(Check::warn(METRICS, value, "set weir.metrics.listen"));
     };
     if network::node_on_port(config, address.port()).is_none() {
         let value = "the bundle has no metrics of this node, which is not running";
         return findings.add(Check::warn(METRICS, value, "start the node to include them"));
-    }
-    match address {
-        _ if !address.ip().is_unspecified() => {}
-        SocketAddr::V4(_) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
-        SocketAddr::V6(_) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
     }
     let failure =
         metrics(&address.to_string(), "node", config.is_broker(), deadline, findings).await;
@@ -49,11 +41,7 @@ pub(super) async fn metrics(
 ) -> Option<Check> {
     let pages = [("/metrics", "metrics.txt"), ("/metrics/groups", "metrics-groups.txt")];
     for (path, file) in &pages[..if is_broker { 2 } else { 1 }] {
-        let fetched = async {
-            let request = HttpRequest::get(address)?.path(path).timeout(time_until(deadline));
-            request.send().await.map_err(String::from)
-        };
-        match fetched.await {
+        match metrics::fetch(address, path, deadline).await {
             Ok(page) => findings.attach(format!("{folder}/{file}"), page),
             Err(why) => {
                 let value = format!("the bundle lacks {address}{path}: {why}");

@@ -11,6 +11,7 @@ mod cluster_state;
 mod directories;
 mod job;
 mod machine;
+mod metrics;
 mod network;
 mod oauth;
 mod procfs;
@@ -18,6 +19,7 @@ mod report;
 mod running;
 mod settings;
 mod store;
+mod write_limit;
 
 use self::check::{Check, Finding, Findings, Status};
 use self::job::Job;
@@ -191,6 +193,13 @@ fn node_jobs(config: &Arc<Config>, wants_metrics: bool, deadline: Nanos) -> Vec<
         let config = Arc::clone(config);
         let checks = async move |found: &Findings| directories::check(&config, &dir, found).await;
         jobs.push(Job::of_checks(on_timeout, checks));
+    }
+    if config.is_broker() {
+        let on_timeout = Check::warn(write_limit::NAME, "fetching metrics timed out", MOUNTS);
+        let config = Arc::clone(config);
+        let check =
+            async move |found: &Findings| write_limit::check(&config, deadline, found).await;
+        jobs.push(Job::of_checks(on_timeout, check));
     }
     jobs.push(start(timed_out("port", "checking the ports", MOUNTS), network::check_ports));
     for name in network::host_names(config) {
