@@ -2,8 +2,8 @@
 //! has only loopback.
 
 use crate::bench::comparison::suites::Suite;
-use crate::bench::profile;
 use crate::bench::regressions::instructions::install_valgrind;
+use crate::bench::{profile, scenarios};
 use crate::check::{self, javascript_lint, python_lint};
 use crate::compat::operations::{LAST_RELEASE, RELEASES, RELEASES_WITH_CHART, client_library};
 use crate::compat::{
@@ -76,10 +76,7 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
             vec![tool(move || crates::of_commit(&commit))]
         }
         Verb::Bench { scenario: None, .. } => vec![tool(install_valgrind)],
-        Verb::Bench { scenario: Some(name), .. } => match name.as_str() {
-            "bucket-topics" => vec![python::CLIENTS.tool()],
-            name => kafka_if(Suite::named(name).is_some()).into_iter().collect(),
-        },
+        Verb::Bench { scenario: Some(name), options, .. } => of_scenario(name, options),
         Verb::Profile { .. } => vec![tool(profile::inferno), tool(install_perf)],
         Verb::Results(options) => {
             let python = options.selects("bucket-topics").then(|| python::CLIENTS.tool());
@@ -88,6 +85,14 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
     };
     tools.push(tool(crates::of_checkout));
     Some(tools)
+}
+
+fn of_scenario(name: &str, options: &scenarios::Options) -> Vec<Tool> {
+    match name {
+        "bucket-topics" => vec![python::CLIENTS.tool()],
+        "disks" if !options.no_kafka => vec![newest_kafka()],
+        _ => Suite::named(name).map(|_| newest_kafka()).into_iter().collect(),
+    }
 }
 
 fn of_client_example(language: String) -> Vec<Tool> {

@@ -3,6 +3,7 @@
 pub(crate) mod backends;
 pub(crate) mod comparison;
 pub(crate) mod deployment;
+pub(crate) mod disks;
 pub(crate) mod failover;
 pub(crate) mod generator;
 pub(crate) mod measure;

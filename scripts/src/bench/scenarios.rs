@@ -4,17 +4,18 @@ use crate::bench::comparison::suites::{Extent, Suite};
 use crate::bench::comparison::{self, tables};
 use crate::bench::spread::Spread;
 use crate::bench::{
-    backends, failover, generator, produce_latency, quotas, restart, scale, sink, tiered,
+    backends, disks, failover, generator, produce_latency, quotas, restart, scale, sink, tiered,
 };
 use crate::support::steps::{self, Done};
 use std::path::PathBuf;
 
-pub(crate) const NAMES: [&str; 18] = [
+pub(crate) const NAMES: [&str; 19] = [
     "kafka",
     "rates",
     "synchronous",
     "loads",
     "replicas",
+    "disks",
     "latency",
     "reads",
     "failover",
@@ -33,7 +34,7 @@ pub(crate) const NAMES: [&str; 18] = [
 /// The options that only some scenarios accept.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// In a comparison with Kafka, run only this load, such as default or tls (repeatable)
+    /// In a comparison with Kafka or in disks, run only this load, such as tls or gp3 (repeatable)
     #[arg(long, value_name = "LOAD", requires = "scenario")]
     only: Vec<String>,
     /// With a comparison, quotas or tiered, check the procedure at low rates; the figures mean nothing
@@ -42,6 +43,13 @@ pub(crate) struct Options {
     /// With sink, compare loadgen with this other build of it
     #[arg(long, value_name = "PROGRAM", requires = "scenario")]
     baseline: Option<PathBuf>,
+    /// With disks, measure only Weir
+    #[arg(long, requires = "scenario")]
+    pub(crate) no_kafka: bool,
+    /// With disks, slow every disk and load down by this factor [default: 1 to 5, by load]
+    #[arg(long, value_name = "FACTOR", requires = "scenario")]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..))]
+    time_scale: Option<u8>,
 }
 
 fn compare(suite: &Suite, extent: Extent<'_>) -> Done {
@@ -52,14 +60,20 @@ fn compare(suite: &Suite, extent: Extent<'_>) -> Done {
 
 pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
     let suite = Suite::named(scenario);
-    if suite.is_none() && !options.only.is_empty() {
-        return Err("--only applies only to the comparisons with Kafka".to_owned());
+    if suite.is_none() && scenario != "disks" && !options.only.is_empty() {
+        return Err("--only applies only to the comparisons with Kafka and to disks".to_owned());
     }
     if suite.is_none() && !["quotas", "tiered"].contains(&scenario) && options.trial {
         return Err("--trial applies only to the comparisons, quotas and tiered".to_owned());
     }
     if scenario != "sink" && options.baseline.is_some() {
         return Err("--baseline applies only to bench sink".to_owned());
+    }
+    if scenario == "disks" {
+        return disks::run(&options.only, !options.no_kafka, options.time_scale);
+    }
+    if options.no_kafka || options.time_scale.is_some() {
+        return Err("--no-kafka and --time-scale apply only to bench disks".to_owned());
     }
     steps::build_released()?;
     if let Some(suite) = suite {
