@@ -1,6 +1,7 @@
 //! The command line: the options of a single run, or a subcommand with its own options.
 
 use crate::exit::Failure;
+use crate::load::Warmup;
 use crate::options::args::Args;
 use crate::options::{applicability, given, scenario};
 use crate::short_help;
@@ -128,7 +129,7 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Fai
     let expanded = scenario::expand(args, &command).map_err(Failure::usage)?;
     let matched = command.clone().try_get_matches_from(&expanded.line);
     let matched = matched.inspect(|matches| given::record(&command, matches, &words));
-    let cli = matched.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| {
+    let mut cli = matched.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| {
         if !error.use_stderr() {
             let is_help = error.kind() == clap::error::ErrorKind::DisplayHelp;
             match requested_short_help(&command, &words).filter(|_| is_help) {
@@ -143,6 +144,10 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Fai
     if cli.command.is_none() {
         cli.run.check().map_err(Failure::usage)?;
         applicability::check_single(&cli.run)?;
+        // The runs of an experiment keep one length, so that they stay comparable and concurrent.
+        if !given::is_given("warmup") && cli.run.can_extend_warmup() {
+            cli.run.warmup = Warmup::UntilSteady;
+        }
     }
     Ok(cli)
 }

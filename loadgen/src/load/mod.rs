@@ -158,14 +158,22 @@ pub(crate) enum Warmup {
     Fixed(Duration),
     /// Until throughput and latency are stable, but at most 60 s.
     Auto,
+    /// Until no backlog is left, from 5 s to 30 s. A single run without `--warmup` has this value.
+    UntilSteady,
 }
 
 impl Warmup {
+    /// The duration to plan with: that of `UntilSteady` without a backlog, or else the maximum.
+    pub(crate) fn expected(self) -> Duration {
+        if self == Self::UntilSteady { Duration::from_secs(5) } else { self.longest() }
+    }
+
     /// The maximum duration of the warm-up.
     pub(crate) fn longest(self) -> Duration {
         match self {
             Self::Fixed(long) => long,
             Self::Auto => Duration::from_secs(60),
+            Self::UntilSteady => Duration::from_secs(30),
         }
     }
 }
@@ -185,7 +193,7 @@ impl FromStr for Warmup {
 impl std::fmt::Display for Warmup {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Fixed(long) => write!(f, "{}s", long.as_secs_f64()),
+            Self::Fixed(_) | Self::UntilSteady => write!(f, "{}s", self.expected().as_secs_f64()),
             Self::Auto => f.write_str("auto"),
         }
     }

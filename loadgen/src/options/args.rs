@@ -189,7 +189,8 @@ pub(crate) struct Args {
     /// --warmup is set; records of the warm-up count towards this number
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..), value_name = "N", help_heading = "Load")]
     pub(crate) num_records: Option<u64>,
-    /// Warm-up duration. auto waits up to 60s for throughput and latency to stabilize
+    /// Warm-up duration. If omitted, a single run at a constant rate extends the default until no
+    /// backlog is left, to at most 30s. auto waits up to 60s for throughput and latency to stabilize
     #[arg(long, default_value = "5s", help_heading = "Load")]
     #[arg(default_value_if("num_records", ArgPredicate::IsPresent, "0s"))]
     pub(crate) warmup: Warmup,
@@ -603,6 +604,13 @@ impl Args {
             Rate::Records(rate) => Some(rate),
             Rate::Bytes(rate) => Some(rate / self.record_bytes()),
         }
+    }
+
+    /// Whether the run has a schedule, and measures the same load after a warm-up of any length.
+    pub(crate) fn can_extend_warmup(&self) -> bool {
+        let is_constant = self.replay.is_none() && self.rate_profile == Profile::Constant;
+        let lags = self.late_groups > 0 || self.scale_consumers || self.record_delay_ns() > 0;
+        is_constant && !lags && self.records_per_s().is_some() && self.num_records.is_none()
     }
 
     /// The scheduled rate over time, or `None` if unthrottled.

@@ -1,5 +1,6 @@
 //! The description of a run that `--dry-run` prints.
 
+use crate::load::Warmup;
 use crate::numbers::{counted, thousands};
 use crate::options::args::Args;
 use crate::options::{flags, scenario};
@@ -27,31 +28,34 @@ impl Args {
             if texts.is_empty() { "none".to_owned() } else { texts.join(", ") }
         };
         let (warmup, drain) = (self.warmup, self.drain_timeout);
+        let longer = match warmup {
+            Warmup::UntilSteady => format!(" (up to {:?} with a backlog)", warmup.longest()),
+            _ => String::new(),
+        };
+        let changed: Vec<_> = self.changed_flags().iter().map(|flag| redacted(flag)).collect();
         let lines = [
             ("cluster", cluster),
             ("load", format!("{}, from {} producers", self.volume(), self.producer_count())),
             ("consumers", consumers),
             ("topics", format!("{} with {} partitions each", self.topics, self.partitions)),
-            ("time", format!("{warmup} of warm-up, {measured}, up to {drain:?} of drain")),
+            ("time", format!("{warmup} of warm-up{longer}, {measured}, up to {drain:?} of drain")),
             ("faults", or_none(self.fault.iter().map(|one| redacted(&one.to_string())).collect())),
             ("objectives", or_none(self.assert.iter().map(ToString::to_string).collect())),
-            ("options", self.changed_flags()),
+            ("options", if changed.is_empty() { "defaults".to_owned() } else { changed.join(" ") }),
         ];
         lines.map(|(name, text)| format!("{name:<12}{text}\n")).concat()
     }
 
     fn volume(&self) -> String {
         let Some(plan) = self.plan() else { return "unthrottled (closed loop)".to_owned() };
-        let seconds = (self.warmup.longest() + self.duration).as_secs_f64();
+        let seconds = (self.warmup.expected() + self.duration).as_secs_f64();
         let records = self.num_records.map_or_else(|| plan.records(seconds), |count| count as f64);
         format!("{} records, {:.1} MB", thousands(records), records * self.record_bytes() / 1e6)
     }
 
     /// The options that differ from their defaults, as flags.
-    fn changed_flags(&self) -> String {
+    pub(crate) fn changed_flags(&self) -> Vec<String> {
         let defaults = scenario::flags(flags::defaults().iter());
-        let changed = scenario::flags_of(self).into_iter().filter(|flag| !defaults.contains(flag));
-        let changed: Vec<String> = changed.map(|flag| redacted(&flag)).collect();
-        if changed.is_empty() { "defaults".to_owned() } else { changed.join(" ") }
+        scenario::flags_of(self).into_iter().filter(|flag| !defaults.contains(flag)).collect()
     }
 }

@@ -8,6 +8,7 @@ use super::tables::latency_table;
 use crate::numbers::{counted, or_dash, thousands};
 use crate::terminal::{COLUMNS, clip, rows_of};
 use crate::verdict::result::{GroupLag, RunResult};
+use model::text::{REDACTED, was_redacted};
 
 /// The rows for all reasons together, and for a single one.
 const REASON_ROWS_MAX: usize = 8;
@@ -19,9 +20,26 @@ pub(super) fn lines(result: &RunResult, rows: usize) -> Vec<String> {
     lines.extend(throughput(result));
     lines.extend(latencies(result));
     lines.extend([lag(result), verified(result)]);
+    lines.extend(result.warmup_s.map(|seconds| format!("warm-up: {seconds:.1} s")));
+    lines.extend(result.diagnosis.iter().map(|found| format!("limit: {}", found.explanation)));
     let free = rows.saturating_sub(lines.iter().map(|line| rows_of(line)).sum());
     lines.splice(1..1, fit(&reasons(result), free.min(REASON_ROWS_MAX)));
     lines
+}
+
+/// The command to try after a slow run, quoted for a POSIX shell.
+pub(super) fn next_command(result: &RunResult, program: &str) -> Option<String> {
+    let arguments = &result.diagnosis.as_ref()?.next_arguments;
+    let quoted = |word: &str| {
+        let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "-_=.,:/@+%".contains(c));
+        if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+    };
+    let words = std::iter::once(program).chain(arguments.iter().map(String::as_str));
+    let label = match arguments.iter().any(|argument| was_redacted(argument)) {
+        true => format!("next (replace {REDACTED} with the secret)"),
+        false => "next".to_owned(),
+    };
+    Some(format!("{label}: {}", words.map(quoted).collect::<Vec<_>>().join(" ")))
 }
 
 /// The failures, the objectives and the faults, in the order of their importance.

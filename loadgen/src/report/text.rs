@@ -58,18 +58,27 @@ pub(crate) fn reread_and_transactions(result: &RunResult) -> Vec<String> {
 
 /// The report as `report.txt` has it.
 pub(crate) fn text(result: &RunResult) -> String {
-    joined(details(result).into_iter().chain(last_screen::lines(result, ROWS)))
+    let next = last_screen::next_command(result, "loadgen");
+    joined(details(result).into_iter().chain(last_screen::lines(result, ROWS)).chain(next))
 }
 
-/// The report for a terminal, followed by the path of its HTML version and by `hints`. The last
-/// screen holds the verdict and the main figures, so a path that is too long goes above them.
+/// The report for a terminal, followed by the path of its HTML version and by the next command or
+/// `hints`. The last screen holds the verdict and the main figures, so a path or a command that is
+/// too long goes above them.
 pub(super) fn for_terminal(result: &RunResult, dir: &Path, hints: &[&str]) -> String {
     let rows = |lines: &[String]| lines.iter().map(|line| rows_of(line)).sum::<usize>();
     let mut lines = details(result);
     let mut end = vec![String::new(), format!("report: {}/report.html", dir.display())];
-    end.extend(hints.iter().map(|hint| (*hint).to_owned()));
-    if rows(&last_screen::lines(result, 0)) + rows(&end) > ROWS {
-        lines.extend(end.drain(..2).rev());
+    // After `cargo run`, the program is not on the search path.
+    let program = std::env::args_os().next().unwrap_or_else(|| "loadgen".into());
+    match last_screen::next_command(result, &program.to_string_lossy()) {
+        Some(command) => end.push(command),
+        None => end.extend(hints.iter().map(|hint| (*hint).to_owned())),
+    }
+    let free = ROWS.saturating_sub(rows(&last_screen::lines(result, 0)));
+    if rows(&end) > free {
+        let moved = if rows(&end[2..]) > free { end.len() } else { 2 };
+        lines.extend(end.drain(..moved).rev());
     }
     lines.extend(last_screen::lines(result, ROWS - rows(&end)));
     joined(lines.into_iter().chain(end))
@@ -109,7 +118,10 @@ fn heading(result: &RunResult, line: &mut dyn FnMut(String)) {
             let first = result.series.first().map_or(0.0, |sample| 1.0 - sample.at_s);
             format!("{first:.0} s of automatic warm-up")
         }
-        fixed => format!("{fixed} of warm-up"),
+        fixed => {
+            let took = result.warmup_s.map(|seconds| format!("{}s", (seconds * 1e3).round() / 1e3));
+            format!("{} of warm-up", took.as_deref().unwrap_or(fixed))
+        }
     };
     line(format!("measured {:.1} s after {warmup}", result.measured_s));
     summary::first_fault_lines(result).into_iter().for_each(&mut *line);
@@ -315,7 +327,7 @@ pub(crate) fn anomaly_line(anomaly: &crate::verdict::result::Anomaly) -> String 
 mod tests {
     use super::*;
     use crate::verdict::reason::Cause;
-    use crate::verdict::result::{FaultFound, GroupLag, LatencyFound, Objective};
+    use crate::verdict::result::{Diagnosis, FaultFound, GroupLag, LatencyFound, Limit, Objective};
 
     /// A failed run with `count` of everything that a report lists, each with this text.
     fn crowded(count: usize, text: &str) -> RunResult {
@@ -357,6 +369,24 @@ mod tests {
                 assert!(text.contains(&format!("report: {}/report.html", printable(&dir))));
                 assert!(path > 9 || screen.contains("report: ") && screen.contains("Verification"));
             }
+        }
+    }
+
+    #[test]
+    fn next_command_is_quoted_redacted_and_never_clipped() {
+        for length in [1, 4000] {
+            let topic = format!("--topic={}", "x".repeat(length));
+            let flags = [&topic, "--tag=a=it's $1", "--broker-config=ssl.key.password=hunter2"];
+            let (explanation, next_arguments) = ("the disk.".into(), flags.map(Into::into).into());
+            let diagnosis = Some(Diagnosis { limit: Limit::Disk, explanation, next_arguments });
+            let result = RunResult { diagnosis, ..crowded(40, "x") }.redacted();
+            let text = for_terminal(&result, Path::new("out"), &[]);
+            let screen = &text[text.rfind("verdict: ").unwrap()..];
+            assert!(screen.lines().map(rows_of).sum::<usize>() <= ROWS, "{screen}");
+            let end =
+                format!(r"{topic} '--tag=a=it'\''s $1' '--broker-config=ssl.key.password=***'");
+            assert!(screen.contains("limit: the disk.") && text.contains(&end), "{text}");
+            assert_eq!(screen.contains(&end), length == 1);
         }
     }
 

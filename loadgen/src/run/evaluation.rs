@@ -2,6 +2,7 @@
 
 use crate::exit::ExitStatus;
 use crate::options::args::Args;
+use crate::run::diagnosis::diagnose;
 use crate::run::environment;
 use crate::run::limits::{self, Evidence, Limited};
 pub(crate) use crate::run::measurements::{AbortReason, Measurements, Reread};
@@ -243,6 +244,7 @@ pub(crate) fn evaluate(mut found: Measurements<'_>) -> RunResult {
         open_loop: args.plan().is_some(),
         latency_origin: "planned send time".to_owned(),
         environment: found.environment.clone(),
+        warmup_s: Some(found.monitor.warmup_s),
         measured_s: found.window.seconds(),
         latency,
         lag,
@@ -273,8 +275,10 @@ pub(crate) fn evaluate(mut found: Measurements<'_>) -> RunResult {
         verdict: String::new(),
         exit_code: 0,
         outcome: None,
+        diagnosis: None,
     };
     conclude(&found, &mut result);
+    result.diagnosis = diagnose(&found, &produced, &result);
     result.redacted()
 }
 

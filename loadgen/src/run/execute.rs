@@ -2,11 +2,13 @@
 //! consumers and builds the result.
 
 use crate::exit::{ExitStatus, Failure};
+use crate::load::Warmup;
 use crate::load::payload::Payloads;
 use crate::options::args::Args;
 use crate::options::faults::Fault;
 use crate::report;
 use crate::run::backlog::Backlog;
+use crate::run::broker_limits::BrokerLimits;
 use crate::run::drain::{Drain, drain};
 use crate::run::evaluation::{AbortReason, Measurements, Reread, evaluate};
 use crate::run::liveness::LivenessProbe;
@@ -257,7 +259,7 @@ fn check_open_files(args: &Args, layout: &Layout) -> Result<(), Failure> {
 }
 
 /// Performs one run. Returns its result and the effective options, which reflect the topic's actual
-/// partition count.
+/// partition count and the actual length of the default warm-up.
 pub(crate) async fn measure(
     args: &Args,
     target: &Target,
@@ -276,15 +278,7 @@ pub(crate) async fn measure(
         Some(agents) => Workers::Remote(Coordinator::start(ready.job.clone(), agents).await?),
     };
     until_assigned(&args, &progress, &workers, session).await;
-    if let Some(why) = progress.refused() {
-        return Err(Failure::unreachable(why));
-    }
-    if workers.consumers_gone() {
-        // The failed workers report the cause when they are collected. No record was sent yet.
-        workers.stop_consumers();
-        workers.consumed(clock::now() + WORKERS_TIMEOUT).await;
-        return Err(Failure::own(workers.lost().join("; ")));
-    }
+    check_consumers(&progress, &mut workers).await?;
 
     // The schedule is fixed before any producer runs, and its start leaves the producers time to
     // get ready.
@@ -300,7 +294,8 @@ pub(crate) async fn measure(
 
     let mut monitor = Monitor::new(&ready.job, target, dir, metrics_server);
     let watched = watch(&ready, &mut workers, target, session, &mut monitor).await;
-    let Watched { window, abort: cut, faults, replicas: copies, backlog, cold_reads } = watched;
+    let Watched { window, abort: cut, faults, backlog, cold_reads, .. } = watched;
+    let args = with_actual_warmup(args, Duration::from_nanos(window.start().since(start)));
     let limit = drain_deadline(&args, window, cut.is_some());
     let drain = match &cut {
         Some(AbortReason::Unreachable(_)) => Drain::default(),
@@ -340,10 +335,34 @@ pub(crate) async fn measure(
         monitor,
         layout: &ready.job.layout,
         faults,
-        copies,
+        copies: watched.replicas,
+        broker_limits: watched.broker_limits,
         abort: cut,
     };
     Ok((evaluate(found), args))
+}
+
+/// Fails if the consumers could not start.
+async fn check_consumers(progress: &Progress, workers: &mut Workers) -> Result<(), Failure> {
+    if let Some(why) = progress.refused() {
+        return Err(Failure::unreachable(why));
+    }
+    if workers.consumers_gone() {
+        // The failed workers report the cause when they are collected. No record was sent yet.
+        workers.stop_consumers();
+        workers.consumed(clock::now() + WORKERS_TIMEOUT).await;
+        return Err(Failure::own(workers.lost().join("; ")));
+    }
+    Ok(())
+}
+
+/// Replaces the default warm-up by its length, which scripts add to the start of the run to find
+/// the start of the measurement.
+fn with_actual_warmup(mut args: Arc<Args>, length: Duration) -> Arc<Args> {
+    if args.warmup == Warmup::UntilSteady {
+        Arc::make_mut(&mut args).warmup = Warmup::Fixed(length);
+    }
+    args
 }
 
 /// The observations made while the producers were sending.
@@ -355,6 +374,7 @@ struct Watched {
     replicas: Option<CopiesFound>,
     backlog: Option<BacklogFound>,
     cold_reads: Option<ColdReadsFound>,
+    broker_limits: BrokerLimits,
 }
 
 /// Monitors the run while producers send, and injects the faults. Aborts the run if it is
@@ -409,6 +429,8 @@ async fn watch(
     let count = replica_monitor.watch(args, target.servers(), &watching);
     let cold = cold_reads::watch(&ready.job, |held| workers.hold_consumers(held), &watching);
     let others = both(injecting, both(listen, count));
+    let mut broker_limits = BrokerLimits::default();
+    let work = race(work, Box::pin(broker_limits.watch(&ready.job, target)));
     let ((cut, cold_reads), _) = both(both(work, cold), others).await;
     let window = measured_window(args, progress.window(), cut.as_ref().map(|(at, _)| *at));
     monitor.close();
@@ -420,6 +442,7 @@ async fn watch(
         replicas: replica_monitor.found(),
         backlog: backlog.map(Backlog::found),
         cold_reads,
+        broker_limits,
     }
 }
 

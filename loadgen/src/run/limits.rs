@@ -11,14 +11,14 @@ const DELAY_SHARE_MAX: f64 = 0.5;
 /// A p99 delay above this is a stall of loadgen, not the jitter of a small virtual machine.
 const STALL_MS: f64 = 250.0;
 /// A thread that is busy for this fraction of the time cannot go faster.
-const SATURATED: f64 = 0.9;
+pub(super) const SATURATED: f64 = 0.9;
 /// Requests wait at the broker if their mean service time is this many times the shortest one.
 const QUEUED_RATIO: f64 = 1.8;
 /// The path to the brokers has spare capacity if it was busy for less than this fraction of the time.
 const PATH_BUSY_MAX: f64 = 0.5;
 /// `--max-in-flight` is the bottleneck if it blocks a connection for more than this fraction of the
 /// time. `--buffer-memory` is the bottleneck if it delays more than this fraction of the records.
-const FULL_SHARE: f64 = 0.5;
+pub(super) const FULL_SHARE: f64 = 0.5;
 
 /// A limit of loadgen with its explanation.
 pub(super) struct Limited {

@@ -2,6 +2,7 @@
 
 use crate::histogram::Latency;
 use crate::options::args::Args;
+use crate::run::broker_limits::BrokerLimits;
 use crate::run::drain::Drain;
 use crate::run::monitor::Monitor;
 use crate::run::target::Target;
@@ -58,6 +59,7 @@ pub(crate) struct Measurements<'r> {
     pub(crate) layout: &'r Layout,
     pub(crate) faults: Vec<FaultFound>,
     pub(crate) copies: Option<CopiesFound>,
+    pub(crate) broker_limits: BrokerLimits,
     /// The reason why the run ended early, if it did.
     pub(crate) abort: Option<AbortReason>,
     /// One message for each agent or worker thread that was lost.

@@ -2,9 +2,11 @@
 
 pub(crate) mod accounting;
 mod backlog;
+mod broker_limits;
 pub(crate) mod broker_stages;
 pub(crate) mod cluster;
 mod cold_reads;
+mod diagnosis;
 mod drain;
 pub(crate) mod embedded;
 pub(crate) mod environment;

@@ -1,5 +1,8 @@
-//! Ends `--warmup auto` once the cluster keeps up with the load and latency has stopped falling.
+//! Decides when an automatic warm-up ends. The default one waits until no backlog is left, and
+//! `--warmup auto` until the cluster keeps up with the load and latency has stopped falling.
 
+use crate::load::schedule::Arrivals;
+use crate::options::args::Args;
 use crate::statistics::median;
 
 /// The number of recent seconds that are compared with the same number of seconds before them.
@@ -7,6 +10,29 @@ const SPAN: usize = 5;
 /// Latency is still falling if it is below this fraction of its earlier value, for example while
 /// caches fill, code is compiled or groups form.
 const FALLING: f64 = 0.8;
+/// Pending records are no backlog up to this many seconds of load. It is well below the queue that
+/// makes a run invalid.
+const PENDING_MAX_S: f64 = 0.1;
+/// A long link keeps up to this many seconds of load pending, which then vary by `LEVEL_RANGE_S`.
+const LEVEL_MAX_S: f64 = 0.5;
+const LEVEL_RANGE_S: f64 = 0.03;
+
+/// The seconds of a constant load that are overdue `elapsed_s` after its start, if `completed`
+/// records were acknowledged or failed. It excludes what linger time and random arrivals explain.
+pub(super) fn overdue_s(args: &Args, rate: f64, elapsed_s: f64, completed: u64) -> f64 {
+    let due = rate * (elapsed_s - args.linger_ms / 1e3).max(0.0);
+    let deviation = if args.arrivals == Arrivals::Poisson { 3.0 * due.sqrt() } else { 0.0 };
+    (due - deviation - 1.0 - completed as f64).max(0.0) / rate
+}
+
+/// Whether no backlog is left, given the seconds of load that were pending after each second. The
+/// decision takes four seconds, so the measurement starts after five at the earliest.
+pub(super) fn is_steady(pending_s: &[f64]) -> bool {
+    let Some(recent) = pending_s.last_chunk::<4>() else { return false };
+    let highest = recent.iter().copied().fold(0.0, f64::max);
+    recent[2..].iter().all(|pending| *pending <= PENDING_MAX_S)
+        || highest <= LEVEL_MAX_S && recent.iter().all(|pending| highest - pending <= LEVEL_RANGE_S)
+}
 
 /// The measurements of one second of the warm-up.
 #[derive(Clone, Copy, Debug)]

@@ -53,6 +53,9 @@ pub(crate) struct RunResult {
     /// The point in time from which latencies are measured.
     pub(crate) latency_origin: String,
     pub(crate) environment: Environment,
+    /// The time that the warm-up took. Results of earlier releases lack this field.
+    #[serde(default)]
+    pub(crate) warmup_s: Option<f64>,
     /// The length of the measurement, without the warm-up and the drain.
     pub(crate) measured_s: f64,
     pub(crate) throughput: Throughput,
@@ -114,6 +117,32 @@ pub(crate) struct RunResult {
     /// How the run ended. Results of earlier releases lack this field.
     #[serde(default)]
     pub(crate) outcome: Option<Outcome>,
+    /// The explanation of a run that missed its schedule or had no steady state.
+    #[serde(default)]
+    pub(crate) diagnosis: Option<Diagnosis>,
+}
+
+/// What limited a slow run, and what to try next.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Diagnosis {
+    pub(crate) limit: Limit,
+    /// The limit and its evidence in words, which can change between releases.
+    pub(crate) explanation: String,
+    /// The arguments of the next loadgen command to try, with secrets redacted.
+    pub(crate) next_arguments: Vec<String>,
+}
+
+/// The resource that limited a slow run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Limit {
+    Disk,
+    InFlightRequests,
+    BufferMemory,
+    BrokerCpu,
+    LoadgenCpu,
+    Quota,
+    Unknown,
 }
 
 /// How a run ended. Unlike the exit code, it separates a slow cluster from a broken measurement.
@@ -794,7 +823,9 @@ impl RunResult {
     pub(crate) fn redacted(mut self) -> Self {
         self.options.values_mut().for_each(redaction::redact_strings);
         let faults = self.faults.iter_mut().map(|fault| &mut fault.fault);
-        for argument in self.command.iter_mut().chain(faults).chain([&mut self.broker]) {
+        let next = self.diagnosis.iter_mut().flat_map(|found| &mut found.next_arguments);
+        for argument in self.command.iter_mut().chain(next).chain(faults).chain([&mut self.broker])
+        {
             *argument = redacted(argument);
         }
         let details = self.invalid.iter_mut().map(|reason| &mut reason.details);

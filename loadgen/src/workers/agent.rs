@@ -6,6 +6,7 @@
 //! start and at the end, and the report states its error.
 
 use crate::exit::{ExitStatus, Failure};
+use crate::load::Warmup;
 use crate::load::payload::Payloads;
 use crate::options::args::Args;
 use crate::redaction;
@@ -540,6 +541,8 @@ impl Coordinator {
             seed: Some(job.seed),
             producers: Some(job.args.producer_count() as u32),
             consumers: Some(job.args.consumer_count() as u32),
+            // The coordinator decides whether the warm-up ends earlier.
+            warmup: Warmup::Fixed(job.args.warmup.longest()),
             ..Args::clone(&job.args)
         };
         let inputs = Inputs::of(&whole).map_err(Failure::usage)?;

@@ -142,7 +142,7 @@ impl Progress {
             records_max: args.num_records,
             window_starts_at: AtomicU64::new(u64::MAX),
             window_ends_at: AtomicU64::new(u64::MAX),
-            is_settling: AtomicBool::new(args.warmup == Warmup::Auto),
+            is_settling: AtomicBool::new(!matches!(args.warmup, Warmup::Fixed(_))),
             ..Self::default()
         }
     }

@@ -52,7 +52,7 @@ impl Oracle<'_> {
     /// The times of the lag samples up to `until`. They count from the start of the measurement.
     fn sample_times(&self, after: f64, until: f64) -> Vec<f64> {
         let interval = self.scenario.lag_interval;
-        let times = (-100..1000).map(|step| self.window.0 + 1e-4 + f64::from(step) * interval);
+        let times = (-200..1000).map(|step| self.window.0 + 1e-4 + f64::from(step) * interval);
         times.filter(|at| *at > after + 1e-3 && *at < until + 1e-3).collect()
     }
 

@@ -2,7 +2,7 @@
 //! that the stub knows when each request left loadgen and when each response reaches it.
 
 use super::ledger::{nanos, now};
-use super::scenario::Stalled;
+use super::scenario::{Metrics, Stalled};
 use super::stub::{Peer, Stub};
 use crate::calibrate::link::{Queue, read_frames};
 use runtime::buffer::SharedBytes;
@@ -20,6 +20,33 @@ impl Stub {
         while let Ok(socket) = listener.accept().await {
             let assignment = self.ledger().assignments.len().checked_sub(1);
             spawn(Rc::clone(&self).serve(socket, Peer { broker, assignment, sent: 0.0 }));
+        }
+    }
+
+    /// Serves the scenario's metrics page on port 9100.
+    pub(super) async fn serve_metrics(self: Rc<Self>) {
+        let Some(Metrics { write_limit, shard_utilization, sync_s }) = self.cluster.metrics else {
+            return;
+        };
+        let listener = Listener::bind((self.address(0).ip(), 9100).into(), false).unwrap();
+        while let Ok(socket) = listener.accept().await {
+            let (busy_s, syncs) = (now() * shard_utilization, (now() * 10.0) as u64);
+            let mut page = format!(
+                "weir_shard_busy_seconds_total{{shard=\"0\"}} {busy_s}\n\
+                 weir_stage_seconds_bucket{{stage=\"sync\",le=\"{sync_s}\"}} {syncs}\n"
+            );
+            for limit in ["bandwidth", "iops", "flushes"] {
+                page.extend(write_limit.map(|set| {
+                    let value = u8::from(set == limit);
+                    format!(
+                        "weir_directory_write_limit{{dir=\"/a b\",limit=\"{limit}\"}} {value}\n"
+                    )
+                }));
+            }
+            let text = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{page}", page.len());
+            let response = Queue::default();
+            response.push(nanos(now() + 0.001), SharedBytes::copy_of(text.as_bytes()));
+            timer::before(Some(nanos(now() + 0.01)), response.deliver(&socket)).await;
         }
     }
 

@@ -10,6 +10,7 @@ mod ledger;
 mod link;
 mod oracle;
 mod scenario;
+mod slow_runs;
 mod stub;
 mod verdict;
 mod world;

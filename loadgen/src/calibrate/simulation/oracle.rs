@@ -185,6 +185,8 @@ impl<'r> Oracle<'r> {
         let is_on_grid = |record: &Record| (step(record) - step(record).round()).abs() < 0.1;
         assert!(self.ledger.records.iter().all(is_on_grid), "a record is not on the schedule");
         self.equal("measured_s", duration);
+        self.equal("warmup_s", self.scenario.warmup);
+        self.equal("options/warmup", format!("{}s", self.scenario.warmup));
         self.within("started_unix_ms", Bounds::around(EPOCH_MS + self.start * 1e3, 2.0));
         self.equal("cluster/brokers", self.scenario.cluster.brokers);
         self.equal("cluster/replication_factor", 1);

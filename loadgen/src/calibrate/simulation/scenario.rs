@@ -33,6 +33,15 @@ pub(super) enum BatchFault {
     RejectRetriably,
 }
 
+/// The state that a stub's metrics page reports.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Metrics {
+    /// The label that is 1 in `weir_directory_write_limit`, or `None` without that gauge.
+    pub(super) write_limit: Option<&'static str>,
+    pub(super) shard_utilization: f64,
+    pub(super) sync_s: f64,
+}
+
 /// The behaviour of the stub cluster. Times are in seconds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cluster {
@@ -48,6 +57,8 @@ pub(super) struct Cluster {
     /// The time after the first record at which every group rebalances.
     pub(super) rebalance_at: Option<f64>,
     pub(super) batch_fault: Option<BatchFault>,
+    /// What the metrics page reports.
+    pub(super) metrics: Option<Metrics>,
 }
 
 #[derive(Clone, Debug)]
@@ -55,6 +66,8 @@ pub(super) struct Scenario {
     pub(super) rate: f64,
     pub(super) record_bytes: usize,
     pub(super) warmup: f64,
+    /// Whether the run omits `--warmup`, so that loadgen chooses the length.
+    pub(super) has_default_warmup: bool,
     pub(super) duration: f64,
     pub(super) topics: usize,
     pub(super) partitions: usize,
@@ -96,6 +109,7 @@ impl Scenario {
             rate: 200.0,
             record_bytes: 100,
             warmup: 0.0,
+            has_default_warmup: false,
             duration: 4.0,
             topics: 1,
             partitions: 1,
@@ -200,15 +214,15 @@ impl Scenario {
         let Self { record_bytes, topics, partitions, producers, consumers, acks, .. } = self;
         let mut flags = format!(
             "--quiet --keep-topic --record-size {record_bytes} --topics {topics} --partitions \
-             {partitions} --producers {producers} --consumers {consumers} --acks {acks} --warmup \
-             {}ms --duration {}ms --linger-ms {} --max-in-flight {} {}",
-            ms(self.warmup),
+             {partitions} --producers {producers} --consumers {consumers} --acks {acks} \
+             --duration {}ms --linger-ms {} --max-in-flight {} {}",
             ms(self.duration),
             ms(self.linger),
             self.max_in_flight,
             self.other_flags,
         );
         let mut add = |flag: Option<String>| flags.extend(flag.map(|flag| format!(" {flag}")));
+        add((!self.has_default_warmup).then(|| format!("--warmup {}ms", ms(self.warmup))));
         add((self.consumers > 0).then(|| {
             let (groups, interval) = (self.groups, ms(self.lag_interval));
             format!("--groups {groups} --lag-interval {interval}ms --heartbeat-interval-ms 300")

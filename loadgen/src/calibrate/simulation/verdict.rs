@@ -143,7 +143,20 @@ impl Oracle<'_> {
             exit_code.iter().any(|one| self.result["exit_code"] == *one),
             exit_code,
         );
+        self.check_diagnosis(producers);
         self.check_objectives();
+    }
+
+    /// A missed schedule has a diagnosis, which blames no resource of the broker without evidence.
+    fn check_diagnosis(&mut self, producers: Pace) {
+        let is_right = match self.reported("diagnosis/limit").as_str() {
+            None => producers != Pace::FellBehind,
+            Some(_) if self.result["exit_code"] == 0 => false,
+            Some("unknown") => true,
+            Some("loadgen_cpu") => self.scenario.pause.is_some(),
+            Some(limit) => self.result["own_limit"] == limit,
+        };
+        self.require("diagnosis/limit", is_right, producers);
     }
 
     /// Whether the warm-up was sent and left no queue behind, and the consumers drained.

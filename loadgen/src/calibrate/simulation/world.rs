@@ -32,6 +32,10 @@ pub(super) struct Ended {
 }
 
 impl Ended {
+    pub(super) fn text(&self, name: &str) -> String {
+        std::fs::read_to_string(self.dir.path().join("out").join(name)).unwrap()
+    }
+
     pub(super) fn file(&self, name: &str) -> Value {
         read(&self.dir.path().join("out").join(name))
     }
@@ -90,8 +94,18 @@ fn start_agents(world: &mut World, count: usize, dir: &Path) -> (Vec<MachineNumb
 }
 
 /// Runs `loadgen COMMAND` with the scenario's flags against one stub for each of `clusters`.
-#[expect(clippy::disallowed_methods, reason = "a command needs the stack of a main thread")]
 pub(super) fn simulate(
+    seed: u64,
+    command: &str,
+    scenario: &Scenario,
+    clusters: &[Cluster],
+) -> Ended {
+    simulate_line(seed, &format!("{command} {}", scenario.flags()), scenario, clusters)
+}
+
+/// Runs `loadgen COMMAND` without the scenario's flags.
+#[expect(clippy::disallowed_methods, reason = "a command needs the stack of a main thread")]
+pub(super) fn simulate_line(
     seed: u64,
     command: &str,
     scenario: &Scenario,
@@ -116,7 +130,10 @@ fn run_world(seed: u64, command: &str, scenario: &Scenario, clusters: &[Cluster]
         let stub = Stub::new(host(10 + number), cluster.clone(), scenario.partitions);
         all.push(world.add_machine(host(10 + number), Disk::default()));
         let brokers = (0..cluster.brokers).map(|broker| Rc::clone(&stub).listen(broker)).collect();
-        world.start(all[all.len() - 1], move || runtime::all(brokers));
+        let metrics = Rc::clone(&stub).serve_metrics();
+        world.start(all[all.len() - 1], move || async {
+            runtime::both(runtime::all(brokers), metrics).await;
+        });
         stubs.push(stub);
     }
     let link =
@@ -125,8 +142,7 @@ fn run_world(seed: u64, command: &str, scenario: &Scenario, clusters: &[Cluster]
         world.set_link(from, to, link);
     }
     world.run_for(Duration::from_millis(10));
-    let line =
-        format!("loadgen {command} {} {agents} --output {}", scenario.flags(), out.display());
+    let line = format!("loadgen {command} {agents} --output {}", out.display());
     let ended = Rc::new(RefCell::new(None));
     let result = Rc::clone(&ended);
     world.start(main, move || async move { drop(result.replace(Some(dispatch(line).await))) });

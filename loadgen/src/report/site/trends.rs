@@ -14,7 +14,7 @@ const TREND_MIN: usize = 3;
 const SIDE_MIN: usize = 4;
 const SIGNIFICANT: f64 = 0.01;
 /// Options that do not change the load on the cluster.
-const NOT_THE_LOAD: [&str; 13] = [
+const NOT_THE_LOAD: [&str; 14] = [
     "bootstrap-server",
     "broker-pid",
     "client-id",
@@ -28,6 +28,8 @@ const NOT_THE_LOAD: [&str; 13] = [
     "seed",
     "tag",
     "topic",
+    // The length of the default warm-up varies between runs of the same command.
+    "warmup",
 ];
 
 /// Draws one chart of the end-to-end p99 by run for each combination of load, broker software and

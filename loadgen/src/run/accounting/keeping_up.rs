@@ -54,7 +54,7 @@ pub(crate) struct History {
     /// The length of the schedule after the warm-up, if `--num-records` ends it.
     schedule_s: Option<f64>,
     /// The time for which the settings of the run withhold records from consumers.
-    withheld_s: f64,
+    pub(super) withheld_s: f64,
     linger_s: f64,
     checkpoints: Vec<Checkpoint>,
     last_acknowledged: Nanos,

@@ -52,6 +52,8 @@ pub(crate) struct LagSamples {
     /// The largest lag of each partition over all groups and samples.
     max_of_slot: Vec<i64>,
     csv: Option<AppendFile>,
+    /// The lines of `lag.csv` that still lack their time, by sample.
+    unwritten: Vec<(Nanos, String)>,
 }
 
 impl LagSamples {
@@ -72,6 +74,7 @@ impl LagSamples {
             samples: Vec::new(),
             max_of_slot: vec![0; job.layout.slots()],
             csv,
+            unwritten: Vec::new(),
         }
     }
 
@@ -98,22 +101,31 @@ impl LagSamples {
                 self.max_of_slot[slot] = self.max_of_slot[slot].max(records);
                 if let Some(place) = sample.places.get_mut(group * slots + slot) {
                     *place = records;
-                    self.write_line(&mut lines, at, (group, slot), streams.range(own.clone()));
+                    self.write_line(&mut lines, (group, slot), streams.range(own.clone()));
                 }
             }
         }
         // The times count from the start of the measurement, which an automatic warm-up delays.
-        if let Some(csv) = self.csv.as_mut().filter(|_| !self.progress.is_settling()) {
-            csv.append(lines.as_bytes());
+        self.unwritten.push((at, lines));
+        if !self.progress.is_settling() {
+            self.flush();
         }
         self.samples.push(sample);
+    }
+
+    /// Appends the unwritten samples to `lag.csv`.
+    pub(crate) fn flush(&mut self) {
+        for (at, lines) in self.unwritten.drain(..) {
+            let time = format!("{:.3},", self.progress.window().second_of(at));
+            let text: String = lines.lines().flat_map(|line| [time.as_str(), line, "\n"]).collect();
+            self.csv.iter_mut().for_each(|csv| csv.append(text.as_bytes()));
+        }
     }
 
     /// Appends the line of `lag.csv` for a group and a partition with these streams.
     fn write_line<'s>(
         &self,
         lines: &mut String,
-        at: Nanos,
         (group, slot): (usize, usize),
         streams: impl Iterator<Item = (&'s Stream, &'s Outstanding)>,
     ) {
@@ -132,9 +144,8 @@ impl LagSamples {
         }
         let ([end, position, committed], (topic, partition)) = (offsets, self.layout.place(slot));
         let committed = if committed > start { committed.to_string() } else { String::new() };
-        let (at_s, topic) = (self.progress.window().second_of(at), csv::cell(topic));
-        let _ =
-            writeln!(lines, "{at_s:.3},{group},{topic},{partition},{end},{position},{committed}");
+        let topic = csv::cell(topic);
+        let _ = writeln!(lines, "{group},{topic},{partition},{end},{position},{committed}");
     }
 
     pub(crate) fn count(&self) -> usize {

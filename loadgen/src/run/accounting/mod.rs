@@ -61,7 +61,7 @@ pub(crate) struct Accounting {
 impl Accounting {
     /// Starts the accounting of a run whose schedule is set.
     pub(crate) fn new(job: &Job, dir: &Path) -> Self {
-        let (args, origin) = (&job.args, job.progress.window().start());
+        let (args, origin) = (&job.args, job.progress.starts_at() + job.args.warmup.expected());
         let groups = if args.consumer_count() == 0 { 0 } else { args.groups as usize };
         let (history, lag) = (History::new(args, groups), LagSamples::new(job, groups, dir));
         let mut accounting = Self {
@@ -81,11 +81,17 @@ impl Accounting {
             history,
             lag,
         };
-        while accounting.time_of(accounting.next_checkpoint) > job.progress.starts_at() {
-            accounting.next_checkpoint -= 1;
-        }
-        accounting.next_checkpoint += 1;
+        accounting.align_to(origin);
         accounting
+    }
+
+    /// Aligns the remaining checkpoints and lag samples to the start of the measurement.
+    pub(crate) fn align_to(&mut self, origin: Nanos) {
+        (self.origin, self.next_checkpoint) = (origin, 0);
+        while self.time_of(self.next_checkpoint) > self.progress.starts_at().max(self.reached) {
+            self.next_checkpoint -= 1;
+        }
+        self.next_checkpoint += 1;
     }
 
     fn time_of(&self, checkpoint: i64) -> Nanos {
@@ -212,6 +218,12 @@ impl Accounting {
             });
         }
         groups
+    }
+
+    /// The current lag of the slowest group in seconds of load, beyond what its settings explain.
+    pub(crate) fn excess_lag_s(&self, rate: f64) -> f64 {
+        let records = self.unprocessed().iter().map(|pending| pending.records).max().unwrap_or(0);
+        records.saturating_sub(1) as f64 / rate - self.history.withheld_s
     }
 
     /// The current lag, summed over all groups, if it is known.

@@ -5,6 +5,7 @@
 mod timeline;
 
 use crate::histogram::Latency;
+use crate::load::Warmup;
 use crate::load::schedule::Plan;
 use crate::options::args::Args;
 use crate::report::output::AppendFile;
@@ -13,7 +14,7 @@ use crate::run::broker_stages::StageCounts;
 use crate::run::metrics_server::MetricsServer;
 use crate::run::screen::{DashboardData, Screen};
 use crate::run::target::Target;
-use crate::run::warmup::{Second, has_settled};
+use crate::run::warmup::{Second, has_settled, is_steady, overdue_s};
 use crate::verdict::result::{Heat, Sample, StageFound};
 use crate::workers::pool::Job;
 use crate::workers::progress::{INTERVAL, Interval, Progress, Window};
@@ -34,6 +35,8 @@ use timeline::{Period, Timeline};
 const COLLECTION_DELAY: Duration = Duration::from_millis(100);
 /// The interval at which acknowledgements are counted in a run with faults, to time the recovery.
 const OUTAGE_STEP: Duration = Duration::from_millis(10);
+/// The time that workers and agents get at least to learn when the default warm-up ends.
+const NOTICE: Duration = Duration::from_millis(500);
 
 /// The CPU time and disk writes during the measurement, and the peak memory at its end.
 #[derive(Clone, Copy, Default)]
@@ -94,9 +97,14 @@ pub(crate) struct Monitor<'t> {
     /// The measurements of each second of `--warmup auto` so far, which show when the run is
     /// stable.
     settling: Vec<Second>,
+    /// The seconds of load that were pending after each second of the default warm-up.
+    pending_s: Vec<f64>,
+    /// The time that the warm-up took, once `close` was called.
+    pub(crate) warmup_s: f64,
     /// The file `series.jsonl`. It grows every second, so that a killed loadgen leaves its samples
     /// behind.
     series_file: AppendFile,
+    samples_written: usize,
     /// Serves the Prometheus metrics during the run.
     metrics_server: MetricsServer,
     opened: Option<UsageSnapshot>,
@@ -140,6 +148,9 @@ impl<'t> Monitor<'t> {
             timeline: Timeline::new(dir),
             acked_at: Vec::new(),
             settling: Vec::new(),
+            pending_s: Vec::new(),
+            warmup_s: 0.0,
+            samples_written: 0,
             series_file: AppendFile::new(dir.join("series.jsonl")),
             metrics_server: exposed,
             opened: None,
@@ -194,6 +205,8 @@ impl<'t> Monitor<'t> {
             self.closed_second = second;
         }
         self.heat = std::mem::take(&mut self.timeline.heat);
+        self.write_series();
+        self.accounting.lag.flush();
     }
 
     /// Ends an automatic warm-up that has stabilized or reached its time limit, and returns the
@@ -203,7 +216,11 @@ impl<'t> Monitor<'t> {
             return None;
         }
         let is_over = clock::now() + INTERVAL >= self.window.start();
-        if !is_over && !has_settled(&self.settling) {
+        let (is_ready, notice) = match self.args.warmup {
+            Warmup::UntilSteady => (is_steady(&self.pending_s), NOTICE),
+            _ => (has_settled(&self.settling), INTERVAL),
+        };
+        if !is_over && !is_ready {
             return None;
         }
         if is_over {
@@ -214,7 +231,7 @@ impl<'t> Monitor<'t> {
             ));
         } else {
             // Start at a whole second that is late enough that none of its records was counted yet.
-            let start = self.next + INTERVAL;
+            let start = next_second(clock::now() + notice, self.window.start());
             let by_s = self.window.start().since(start) as f64 / 1e9;
             let end = start + Duration::from_secs_f64(self.window.seconds());
             self.window = Window::new(start, end);
@@ -222,12 +239,20 @@ impl<'t> Monitor<'t> {
             self.acked_at.iter_mut().for_each(|(at_s, _)| *at_s += by_s);
         }
         self.progress.settle(self.window);
+        self.accounting.align_to(self.window.start());
         Some(self.window)
     }
 
     /// Records one second of the warm-up for the stability check.
     fn take_second(&mut self, sample: &Sample) {
         const KEPT_UP: f64 = 0.95;
+        if let (Warmup::UntilSteady, Some(rate)) = (self.args.warmup, self.args.records_per_s()) {
+            let counts = self.accounting.counts_at(self.closed_second);
+            let completed = counts.acknowledged + counts.failed;
+            let overdue_s = overdue_s(&self.args, rate, self.closed_second as f64, completed);
+            self.pending_s.push(overdue_s.max(self.accounting.excess_lag_s(rate)));
+            return;
+        }
         let groups = match self.args.consumer_count() {
             0 => 0,
             _ => self.args.groups - self.args.late_groups,
@@ -331,10 +356,20 @@ impl<'t> Monitor<'t> {
         let counts = self.accounting.counts_at(self.closed_second);
         let counts = [counts.sent, counts.acknowledged, counts.processed, counts.failed];
         self.metrics_server.update(&sample, counts, &self.timeline.produce, &self.timeline.e2e);
-        let mut line = serde_json::to_vec(&sample).expect("samples are serializable");
-        line.push(b'\n');
-        self.series_file.append(&line);
         self.samples.push(sample);
+        // The times of the samples are final only once the start of the measurement is.
+        if self.args.warmup != Warmup::UntilSteady || !self.progress.is_settling() {
+            self.write_series();
+        }
+    }
+
+    fn write_series(&mut self) {
+        for sample in &self.samples[self.samples_written..] {
+            let mut line = serde_json::to_vec(sample).expect("samples are serializable");
+            line.push(b'\n');
+            self.series_file.append(&line);
+        }
+        self.samples_written = self.samples.len();
     }
 
     /// The write errors of the files that are incomplete.
@@ -400,6 +435,8 @@ impl<'t> Monitor<'t> {
         if std::mem::replace(&mut self.closed, true) {
             return;
         }
+        let warmup_end = self.window.start().min(clock::now());
+        self.warmup_s = warmup_end.since(self.progress.starts_at()) as f64 / 1e9;
         let (own, broker, stolen) = self.take();
         let (own_before, broker_before, stolen_before) =
             self.opened.unwrap_or((own, broker, stolen));
