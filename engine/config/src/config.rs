@@ -184,6 +184,10 @@ pub struct Config {
     pub receive_chunk_bytes: usize,
     /// Buffers of about 1 MiB that a shard keeps for reuse, for receiving and per log directory.
     pub spare_buffers: usize,
+    /// The size to which the journals of a log directory may grow with the active partitions.
+    pub journal_bytes_max: u64,
+    /// The size to which the tail caches of all shards may grow with the active partitions.
+    pub tail_cache_bytes_max: usize,
     /// Bytes of journaled appends that recovery may hold in memory at once.
     pub journal_read_bytes_max: usize,
     /// The values in force of the settings that were reduced to fit the host.
@@ -371,6 +375,8 @@ impl Config {
             pin_threads: values.pin_threads()?,
             receive_chunk_bytes: RECEIVE_CHUNK_BYTES,
             spare_buffers: SPARE_BUFFERS,
+            journal_bytes_max: 0,
+            tail_cache_bytes_max: 0,
             journal_read_bytes_max: usize::MAX,
             derived: BTreeMap::new(),
             set: BTreeMap::new(),

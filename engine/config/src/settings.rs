@@ -333,11 +333,12 @@ settings! {
     "weir.journal.bytes" = "201326592", Long("BYTES", 0, 1 << 32),
     "Journal space per log directory, which the shards share. The journal makes small writes to \
      many partitions durable with one fsync, and its size bounds crash recovery. With 0, each \
-     partition fsyncs separately; any other value must be at least 24 MiB. The default is reduced \
-     so that all journals take at most a tenth of a volume and an eighth of the memory limit.";
+     partition fsyncs separately; any other value must be at least 24 MiB. The default grows \
+     to 1 GiB with the active partitions, but all journals take at most a tenth of a volume and an eighth of the memory limit.";
     "weir.tail.cache.bytes" = "67108864", Long("BYTES", 1 << 20, 1 << 40),
     "Memory for the newest records. The broker has one budget of this much per active shard, \
-     counting at least two shards, and allocates it as records arrive. With all shards active, it \
+     counting at least two shards, and allocates it as records arrive. The default grows to \
+     512 MiB in all with the active partitions. With all shards active, the cache \
      takes at most a quarter of the memory limit by default, and at most half if this is set.";
     "weir.tail.shared" = "auto", Text("auto|none|DIR"),
     "A tmpfs directory in which the tail cache survives a process crash, so that acks=1 need not \

@@ -10,6 +10,7 @@ pub mod error;
 pub mod journal;
 pub mod log;
 pub mod tools;
+pub mod write_policy;
 
 pub use directory::log_dir::{Health, LogDir};
 pub use directory::log_manager::LogManager;

@@ -414,6 +414,12 @@ pub const METRICS: &[Metric] = &[
         "1 if a write has found the log directory's disk full, until twice the reserve is free.",
     ),
     gauge(
+        "weir_directory_write_limit",
+        "dir,limit",
+        "1 if the log directory's disk has been saturated for the last seconds, and its writes waited \
+         for this limit: `bandwidth`, `iops` or `flushes`.",
+    ),
+    gauge(
         "weir_directory_quarantined_bytes",
         "dir",
         "Size of the `.doubtful` files in the quarantine: last writes that were invalid after a crash, and may have been acknowledged.",

@@ -13,10 +13,6 @@ use runtime::timer;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The deadlines of background writes are rounded down to this interval, so that quiet partitions
-/// share one journal write.
-const WRITE_TICK_NS: u64 = 250_000_000;
-
 /// The next action of a partition's flush task.
 enum Work {
     /// Flush the log, with an fsync if the flag is set.
@@ -59,8 +55,7 @@ impl HostedPartition {
         let flush_at = if unsynced { self.sync_at() } else { None };
         // After a rejected fsync, the retry time overrides `flush.ms`.
         let sync_at = self.log.sync_retry_at().or(flush_at);
-        let write_at = self.log.write_due().map(|at| Nanos(at.0 - at.0 % WRITE_TICK_NS));
-        sync_at.into_iter().chain(write_at).min().unwrap_or(Nanos(u64::MAX))
+        sync_at.into_iter().chain(self.log.write_due()).min().unwrap_or(Nanos(u64::MAX))
     }
 
     /// Whether the flush task has no work now, and its timer fires early enough.

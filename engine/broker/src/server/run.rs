@@ -712,7 +712,7 @@ fn watched(
         );
         let health = Arc::new(Health::new(on_failure));
         let (path, id) = (dir.path().to_owned(), dir.superblock().directory_id);
-        shared.push(SharedDir { path, id, health, reserve });
+        shared.push(SharedDir { path, id, health, reserve, policy: Arc::default() });
         dirs.push(dir);
     }
     (dirs, shared)

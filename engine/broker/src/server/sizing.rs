@@ -17,6 +17,10 @@ const SPARE_BYTES_MIN: usize = 40 * MIB;
 const MEMORY_PER_SHARD: usize = 64 * MIB;
 /// The journals of all shards and directories on a volume take at most 1/10 of it.
 const JOURNAL_SHARE: u64 = 10;
+/// The sizes to which a directory's journals and the tail cache grow by default, for thousands of
+/// active partitions. The first bounds the time of a recovery.
+const JOURNAL_BYTES_MAX: u64 = 1 << 30;
+const TAIL_CACHE_BYTES_MAX: usize = 512 * MIB;
 /// The most memory for journaled appends during the recovery of one log directory.
 const RECOVERY_BYTES: usize = 160 * MIB;
 /// A journal is three files of whole blocks.
@@ -93,7 +97,7 @@ pub(crate) fn spare_cpus(cpus: usize) -> usize {
 pub(crate) fn worst_case_bytes(config: &Config, shards: usize) -> usize {
     let of_shard = SHARD_BYTES
         + MAILBOX_BYTES
-        + config.tail_cache_bytes
+        + config.tail_cache_bytes.max(config.tail_cache_bytes_max / shards)
         + config.cleaner_map_bytes
         + 2 * config.spare_buffers * MIB;
     shards * of_shard
@@ -132,6 +136,9 @@ fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) ->
     };
     let cache = "weir.tail.cache.bytes";
     config.tail_cache_bytes = fit(config, cache, config.tail_cache_bytes, share(4 * shards));
+    if !config.set.contains_key(cache) {
+        config.tail_cache_bytes_max = share(4).min(TAIL_CACHE_BYTES_MAX);
+    }
     config.queued_request_bytes_max =
         fit(config, "queued.max.request.bytes", config.queued_request_bytes_max, share(16));
     config.queued_response_bytes_max =
@@ -168,8 +175,8 @@ fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) ->
 }
 
 /// Reduces the default journal size to fit the volumes, or returns a warning if an explicit size is
-/// too large. Recovery reads the journals into memory, so their default size also follows the
-/// memory limit.
+/// too large. The default also follows the memory limit, because recovery reads a journal once for
+/// each part of it that fits into memory.
 fn fit_journals(config: &mut Config, host: &Host, spare: usize, shards: usize) -> Option<String> {
     let name = "weir.journal.bytes";
     let sized = host.volumes.iter().filter(|(bytes, _)| *bytes > 0);
@@ -186,6 +193,7 @@ fn fit_journals(config: &mut Config, host: &Host, spare: usize, shards: usize) -
     }
     let by_memory = spare / 8 / config.data_dirs.len();
     let most = (per_dir / JOURNAL_SHARE).min(by_memory as u64);
+    config.journal_bytes_max = most.min(JOURNAL_BYTES_MAX);
     if config.journal_bytes > most {
         let bytes = most / JOURNAL_UNIT_BYTES * JOURNAL_UNIT_BYTES;
         config.journal_bytes = if bytes < JOURNAL_BYTES_USEFUL * shards as u64 { 0 } else { bytes };

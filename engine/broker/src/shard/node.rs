@@ -174,6 +174,7 @@ impl Node {
     /// Creates a shard's tail cache, in shared memory if possible.
     pub(crate) fn tail_cache(&self) -> Rc<TailCache> {
         let bytes = self.config.tail_cache_bytes * self.stages.len().min(CACHE_PARTS_MAX);
+        let bytes = bytes.max(self.config.tail_cache_bytes_max);
         let Some((dir, run)) = &self.memory_dir else { return TailCache::new(bytes) };
         TailCache::lasting(bytes, dir, &self.dirs[0].path, Some(*run)).unwrap_or_else(|why| {
             if !self.has_logged_memory_failure.swap(true, Ordering::Relaxed) {

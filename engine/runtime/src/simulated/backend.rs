@@ -280,6 +280,8 @@ impl SimulatedBackend {
     }
 
     /// Applies the effects that a disk operation has before it completes, and returns its result.
+    ///
+    /// Long: two matches over all operations.
     fn start_disk_op(&mut self, index: u32, op: &mut Op, state: &mut DiskState) -> i32 {
         let (verb, fd) = match op {
             Op::Read { fd, .. } => (Verb::Read, *fd),

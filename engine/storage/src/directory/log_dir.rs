@@ -9,6 +9,7 @@ use crate::directory::tenant::Tenant;
 use crate::directory::upgrade::Upgrade;
 use crate::journal::journal::Journal;
 use crate::log::tail_cache::TailCache;
+use crate::write_policy::{PolicyLink, SharedPolicy};
 use model::limits::{DISK_BLOCK_BYTES, INDEX_INTERVAL_BYTES};
 use model::{DirectoryId, Offset, TopicPartition};
 use runtime::budget::{Budget, Held};
@@ -119,6 +120,9 @@ pub struct LogDir {
     pub(crate) direct: bool,
     pub(crate) cache: Rc<TailCache>,
     pub(crate) journal: Option<Rc<Journal>>,
+    pub(crate) policy: Rc<PolicyLink>,
+    /// The number of logs that have been opened here.
+    pub(crate) logs_opened: Cell<u32>,
     pub(crate) health: Arc<Health>,
     reserve: Arc<Reserve>,
     space_reclaimer: RefCell<Option<SpaceReclaimer>>,
@@ -142,6 +146,10 @@ pub struct LogDir {
     pacer: Pacer,
     /// Its reference count is the number of flushes without an fsync in progress, plus one.
     pub(crate) writing: Rc<()>,
+    /// The same for the flushes that fsync their segment.
+    pub(crate) syncing: Rc<()>,
+    /// The number of logs whose write-behind task is writing.
+    pub(crate) writes_behind: Cell<usize>,
     /// Set when recovery of a log leaves data that may not be durable. `sync_recovered` clears it.
     pub(crate) needs_sync: Cell<bool>,
     /// Whether the last shutdown was unclean.
@@ -197,6 +205,8 @@ impl LogDir {
             id: Cell::default(),
             direct,
             cache: Rc::clone(cache),
+            policy: journal.as_ref().map(|journal| Rc::clone(&journal.policy)).unwrap_or_default(),
+            logs_opened: Cell::new(0),
             journal,
             health,
             reserve,
@@ -210,6 +220,8 @@ impl LogDir {
             sync_behind: SyncBehind::new(),
             pacer: Pacer::default(),
             writing: Rc::default(),
+            syncing: Rc::default(),
+            writes_behind: Cell::new(0),
             needs_sync: Cell::new(false),
             was_unclean: Cell::new(false),
             upgrade: RefCell::default(),
@@ -219,6 +231,11 @@ impl LogDir {
             loans: Arc::default(),
             loans_max: Cell::new(OPEN_FILES_MAX / 4),
         })
+    }
+
+    /// Makes this shard follow the write policy that all shards of the directory share.
+    pub fn share_policy(&self, policy: &Arc<SharedPolicy>, shard: usize) {
+        self.policy.join(policy, shard);
     }
 
     /// The path of the log directory.

@@ -22,6 +22,7 @@ use crate::log::log::Log;
 use crate::log::moving::{Copied, Move};
 use crate::log::open::Recovered;
 use crate::log::tail_cache::TailCache;
+use crate::write_policy::SharedPolicy;
 use model::{DirectoryId, LogSettings, Offset, TopicPartition};
 use runtime::{fs, timer};
 use std::cell::{Cell, RefCell};
@@ -48,6 +49,8 @@ pub struct SharedDir {
     pub health: Arc<Health>,
     /// The disk space that is reserved for operations that free space.
     pub reserve: Arc<Reserve>,
+    /// The policy that chooses how the shards write.
+    pub policy: Arc<SharedPolicy>,
 }
 
 /// The storage settings of one shard.
@@ -184,6 +187,7 @@ impl LogManager {
             let (health, reserve) = (Arc::clone(&dir.health), Arc::clone(&dir.reserve));
             let home = LogDir::with_reserve(&dir.path, direct, cache, journal, health, reserve);
             home.set_id(dir.id);
+            home.share_policy(&dir.policy, shard);
             home.keep_open(config.open_files);
             home.set_unclean(replay.was_unclean);
             home.upgrade.replace(replay.upgrade.clone());
@@ -704,10 +708,13 @@ impl LogManager {
         log.resume(home)
     }
 
-    /// Sets the space of this shard's journal in each directory. `shrink_journals` releases space.
-    pub fn resize_journals(&self, bytes: u64) {
+    /// Sets the space of this shard's journal in each directory, and the space to which it may
+    /// grow with the active partitions. `shrink_journals` releases space.
+    pub fn resize_journals(&self, bytes: u64, bytes_max: u64) {
         let journals = self.homes.iter().filter_map(|home| home.journal());
-        journals.for_each(|journal| journal.resize(journal_file_bytes(bytes)));
+        journals.for_each(|journal| {
+            journal.resize(journal_file_bytes(bytes), journal_file_bytes(bytes_max))
+        });
     }
 
     /// Takes one step towards shrinking this shard's journal files to their configured size

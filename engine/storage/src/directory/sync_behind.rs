@@ -79,7 +79,7 @@ impl SyncBehind {
             // A failure is reported by the directory's health, or by the log's next flush.
             let is_synced = left > max / 2
                 && bytes >= max / MIN_SYNC_DIVISOR
-                && Rc::clone(&log).sync_segments().await.is_ok();
+                && Rc::clone(&log).sync_segments(log.journaled().0).await.is_ok();
             if is_synced {
                 assert!(bytes <= left, "each log is counted once");
                 left -= bytes;

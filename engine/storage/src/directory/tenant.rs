@@ -3,7 +3,7 @@
 
 use crate::StorageError;
 use crate::journal::frame::Entry;
-use model::TopicPartition;
+use model::{Offset, TopicPartition};
 use runtime::buffer::ChunkWriter;
 use std::cell::Cell;
 use std::pin::Pin;
@@ -56,9 +56,17 @@ pub(crate) trait Tenant {
     /// The bytes that are written to the segments but not fsynced, which recovery would have to
     /// read.
     fn unsynced_bytes(&self) -> u32;
-    /// Fsyncs the segments, so that the log's journaled bytes are no longer needed and recovery
-    /// need not scan them.
-    fn sync_segments(self: Rc<Self>) -> Pin<Box<dyn Future<Output = Result<(), StorageError>>>>;
+    /// An offset that covers all that the log has journaled or written, and the bytes that it may
+    /// still journal before its next write-behind.
+    fn journaled(&self) -> (Offset, u32);
+    /// Does the writes that `sync_segments` needs, which reports their errors.
+    fn prepare_sync(self: Rc<Self>, end: Offset) -> Pin<Box<dyn Future<Output = ()>>>;
+    /// Fsyncs the segments up to `end`, so that those journaled bytes are no longer needed and
+    /// recovery need not scan them.
+    fn sync_segments(
+        self: Rc<Self>,
+        end: Offset,
+    ) -> Pin<Box<dyn Future<Output = Result<(), StorageError>>>>;
     /// Closes the log's idle files.
     fn close_files(&self);
 }

@@ -13,6 +13,8 @@ pub(crate) struct JournalFiles {
     data_dir: PathBuf,
     shard: usize,
     wanted_bytes: Cell<u64>,
+    /// The size to which a file may grow beyond `wanted_bytes`.
+    pub(crate) bytes_max: Cell<u64>,
     /// The length of each file when it was last opened.
     lengths: [Cell<u64>; JOURNAL_FILES as usize],
     direct: bool,
@@ -35,6 +37,7 @@ impl JournalFiles {
             data_dir: data_dir.to_owned(),
             shard,
             wanted_bytes: Cell::default(),
+            bytes_max: Cell::default(),
             lengths: Default::default(),
             direct,
             zeroed: written.map(Cell::new),
@@ -51,6 +54,16 @@ impl JournalFiles {
 
     pub(crate) fn wanted_bytes(&self) -> u64 {
         self.wanted_bytes.get()
+    }
+
+    pub(crate) fn bytes_of(&self, sequence: u64) -> u64 {
+        self.lengths[(sequence % JOURNAL_FILES) as usize].get()
+    }
+
+    /// Whether a file has more unwritten space than a last frame that did not fit leaves.
+    pub(crate) fn has_new_space(&self) -> bool {
+        let mut files = self.zeroed.iter().zip(&self.lengths);
+        files.any(|(zeroed, bytes)| zeroed.get() < bytes.get() / 8 * 5)
     }
 
     pub(crate) fn largest_bytes(&self) -> u64 {

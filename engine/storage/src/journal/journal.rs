@@ -7,12 +7,14 @@
 
 use crate::StorageError;
 use crate::directory::tenant::Tenant;
+use crate::journal::checkpoint::{Checkpoint, RETRY_DELAY};
 use crate::journal::files::JournalFiles;
 use crate::journal::frame::{
     ENTRY_BYTES, Entry, EntryKind, FRAME_BYTES_MAX, FrameId, HEAD_BYTES, LogPosition, encode_head,
     frame_bytes,
 };
 use crate::journal::known::{Carried, JOURNAL_FILES, JournalStart, KnownJournal, journal_path};
+use crate::write_policy::{PolicyLink, WriteKind};
 use model::limits::DISK_BLOCK_BYTES;
 use model::{TopicPartition, crc32c};
 use runtime::answers::{AnswerId, Answers};
@@ -27,8 +29,7 @@ use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-/// New space is zeroed in steps of this size. Overwriting is several times cheaper than a first
-/// write, which must also make the file's extent map durable.
+/// The size of the buffer from which new space is zeroed.
 const ZERO_BYTES: u64 = 1024 * 1024;
 /// If the journal is idle for this long after a write, it writes one more frame. That frame carries
 /// the queued `Synced` entries, and proves to recovery that the preceding frame was complete.
@@ -42,16 +43,14 @@ const LOG_START_FRAMES_MAX: u64 = 14;
 /// The backoff and the number of attempts for an entry that finds the journal full.
 const ROOM_RETRY: Duration = Duration::from_millis(20);
 const ROOM_TRIES: usize = 100;
-/// The backoff after a transient error, such as a full disk.
-pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The outcome of submitting an entry.
 #[derive(Clone, Debug)]
 pub(crate) enum Journaled {
     /// The entry is durable.
     Durable,
-    /// The journal cannot take the entry now. For an append, the log must fsync its segment
-    /// instead.
+    /// The journal cannot take the entry now. For an append, the log waits while `is_full`, and
+    /// otherwise fsyncs its segment instead.
     NoRoom,
     /// The journal has failed with this disk error.
     Failed(StorageError),
@@ -59,17 +58,22 @@ pub(crate) enum Journaled {
 
 /// One shard's journal in one log directory.
 pub struct Journal {
-    data_dir: PathBuf,
+    pub(super) data_dir: PathBuf,
     shard: usize,
     /// The size limit of one frame, which is at most a quarter of the current journal file.
     frame_bytes_max: Cell<usize>,
     pub(super) me: Weak<Self>,
     pub(super) work: Notify,
+    /// Counts the start and the end of each group commit, so it is odd during one.
+    commits: Cell<u64>,
+    committed: Notify,
     is_running: Cell<bool>,
     /// The number of callers of `hold_snapshots` that currently keep the journal from switching to
     /// its next file.
     pub(super) holds: Cell<usize>,
     pub(super) files: JournalFiles,
+    pub(crate) policy: Rc<PolicyLink>,
+    pub(super) checkpoint: Checkpoint,
     /// The submitters that wait for the outcome of their entries.
     waiters: Answers<Journaled>,
     pub(super) state: RefCell<JournalState>,
@@ -126,6 +130,10 @@ pub(super) struct JournalState {
 }
 
 impl JournalState {
+    fn queued_bytes(&self) -> u64 {
+        self.queued.iter().map(|(entry, _)| u64::from(entry.len)).sum()
+    }
+
     /// Records that the snapshot of partition state that begins a new journal file would now be
     /// smaller than the current file's, so that switching files may gain space.
     pub(super) fn on_snapshot_shrunk(&mut self) {
@@ -169,9 +177,13 @@ impl Journal {
             frame_bytes_max: Cell::new(0),
             me: Weak::clone(me),
             work: Notify::default(),
+            commits: Cell::new(0),
+            committed: Notify::default(),
             is_running: Cell::new(false),
             holds: Cell::new(0),
             files: JournalFiles::new(data_dir, shard, file_bytes, direct, start.written),
+            policy: Rc::default(),
+            checkpoint: Checkpoint::default(),
             waiters: Answers::default(),
             state: RefCell::new(JournalState {
                 start,
@@ -349,7 +361,7 @@ impl Journal {
             let synced = fs::sync_dir(created).await;
             synced.map_err(|error| StorageError::of(created, "sync", &error))?;
         }
-        let begun = self.begin_file().await;
+        let begun = self.begin_file(0).await;
         if begun.is_err() {
             self.discard_start();
         }
@@ -371,6 +383,7 @@ impl Journal {
     }
 
     fn fail(&self, error: &StorageError) {
+        self.checkpoint.end();
         let mut state = self.state.borrow_mut();
         if error.is_transient() {
             state.retry_at = clock::now() + RETRY_DELAY;
@@ -380,7 +393,8 @@ impl Journal {
     }
 
     /// Switches to the next journal file, and begins it with a snapshot of all partitions' state.
-    pub(super) async fn begin_file(&self) -> Result<(), StorageError> {
+    /// The file gets room for the appends of `active` logs.
+    pub(super) async fn begin_file(&self, active: usize) -> Result<(), StorageError> {
         let (sequence, previous) = {
             let state = self.state.borrow();
             match &state.current {
@@ -389,8 +403,9 @@ impl Journal {
             }
         };
         let (file, zeroed, file_bytes) =
-            self.files.open_to_overwrite(sequence, self.next_file_bytes()).await?;
+            self.files.open_to_overwrite(sequence, self.next_file_bytes(sequence, active)).await?;
         self.frame_bytes_max.set((file_bytes as usize / 4).min(FRAME_BYTES_MAX));
+        self.policy.is_cold.set(self.files.has_new_space());
         let (position, snapshot_end) = (0, 0);
         let current = Current {
             file,
@@ -475,6 +490,12 @@ impl Journal {
         assert!(current.position > 0, "a snapshot has at least its mark");
         current.snapshot_end = current.position;
         Ok(())
+    }
+
+    /// Waits until the frame that is being written, if any, is complete.
+    pub(crate) async fn until_committed(&self) {
+        let idle = self.commits.get().next_multiple_of(2);
+        self.committed.until(|| (self.commits.get() >= idle).then_some(())).await;
     }
 
     /// Submits an entry with its bytes and their checksum. Resolves when they are durable, or when
@@ -574,9 +595,15 @@ impl Journal {
                 (!state.queued.is_empty() || state.previous_cleaned, state.closing)
             };
             if gathered || due && !closing {
+                if let Some(at) = self.policy.next_frame_at() {
+                    timer::sleep_until(at).await;
+                }
                 // Yield, so that all tasks that are ready in this turn join the same frame.
                 runtime::yield_now().await;
+                self.commits.set(self.commits.get() + 1);
                 self.commit().await;
+                self.commits.set(self.commits.get() + 1);
+                self.committed.notify();
             } else if closing {
                 self.is_running.set(false);
                 self.work.notify();
@@ -620,6 +647,7 @@ impl Journal {
                 return;
             }
             self.state.borrow_mut().previous_busy = false;
+            self.checkpoint.end();
         }
         let data = self.take_group();
         self.state.borrow_mut().last_frame_at = clock::now();
@@ -801,10 +829,13 @@ impl Journal {
             (Rc::clone(&current.file), current.position, bytes)
         };
         assert!(position.is_multiple_of(DISK_BLOCK_BYTES as u64), "frames begin at blocks");
-        self.zero_ahead(&file, position + bytes).await?;
+        self.zero_ahead(&file, bytes).await?;
+        let waiting_bytes = data as u64 + self.state.borrow().queued_bytes();
         let (writer, crc) = self.encode_frame(bytes);
         let mut pieces = std::mem::take(&mut self.state.borrow_mut().write);
+        let started = clock::now();
         let written = file.write_at(&mut pieces, position, true).await;
+        self.policy.on_write(WriteKind::Frame, started, bytes, waiting_bytes);
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
         state.write = pieces;
@@ -817,6 +848,9 @@ impl Journal {
         assert_eq!(current.position, position, "nothing else was written meanwhile");
         (current.previous, current.number) = (crc, current.number + 1);
         current.position += bytes;
+        if data > 0 {
+            self.checkpoint.on_filled(current.position as f64 / current.file_bytes as f64);
+        }
         state.frames += 1;
         state.last_frame_at = clock::now();
         // Only the journal records these acknowledged appends and deletions. Another frame must
@@ -861,13 +895,20 @@ impl Journal {
         (writer, crc)
     }
 
-    async fn zero_ahead(&self, file: &File, end: u64) -> Result<(), StorageError> {
-        let Current { zeroed, file_bytes, .. } =
+    /// Zeroes the new space for a frame of `bytes`, and for those after it. Overwriting is several
+    /// times cheaper than a first write, which must also make the file's extent map durable.
+    async fn zero_ahead(&self, file: &File, bytes: u64) -> Result<(), StorageError> {
+        let Current { position, zeroed, file_bytes, .. } =
             *self.state.borrow().current.as_ref().expect("begun");
+        assert!(position <= zeroed, "no frame is zeroed");
+        let end = position + bytes;
         if end <= zeroed {
             return Ok(());
         }
-        let target = end.next_multiple_of(ZERO_BYTES).min(file_bytes).max(end);
+        let (zeroed, target) = match self.policy.zeroing_step(bytes) {
+            Some(step) => (zeroed, (zeroed + step).min(file_bytes).max(end)),
+            None => (end, end),
+        };
         assert!(target <= file_bytes, "no file grows");
         let (mut pieces, mut at) = (std::mem::take(&mut self.state.borrow_mut().write), zeroed);
         let mut written = Ok(());
@@ -880,7 +921,9 @@ impl Journal {
                 .take()
                 .unwrap_or_else(|| ChunkWriter::with_capacity(ZERO_BYTES as usize));
             pieces.push(zeroes.disk_range(0..step as usize));
+            let started = clock::now();
             written = file.write_at(&mut pieces, at, false).await;
+            self.policy.on_write(WriteKind::Zeroes, started, step, 0);
             self.state.borrow_mut().zeroes = Some(zeroes);
             at += step;
         }
@@ -898,6 +941,7 @@ impl Journal {
     /// The next start recovers as after a crash.
     pub async fn stop(&self) {
         self.state.borrow_mut().closing = true;
+        self.checkpoint.end();
         self.work.notify();
         self.work.until(|| (!self.is_running.get()).then_some(())).await;
     }
@@ -916,7 +960,7 @@ impl Journal {
             return Ok(());
         }
         let left = self.state.borrow().current.as_ref().map(Current::duplicate);
-        self.begin_file().await?;
+        self.begin_file(0).await?;
         self.mark_continued(left).await?;
         self.write_mark(EntryKind::PreviousDone, 0).await
     }

@@ -10,8 +10,6 @@ use std::path::{Path, PathBuf};
 pub const JOURNAL_FILES: u64 = 3;
 /// The smallest size of a journal file.
 pub const FILE_BYTES_MIN: u64 = 64 * 1024;
-/// A flush of more bytes than this bypasses the journal, and is synced in the segment.
-pub const BULK_BYTES: u32 = 64 * 1024;
 
 /// The path of the journal file of a shard for sequence `file`.
 #[must_use]

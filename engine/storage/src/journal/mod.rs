@@ -4,6 +4,7 @@
 //! In: log bytes. Out: durability notifications, and the bytes to replay during recovery.
 //! Never: the meaning of the bytes.
 
+mod checkpoint;
 mod files;
 pub mod frame;
 // The module has the name of its main type.

@@ -3,31 +3,36 @@
 use crate::StorageError;
 use crate::directory::tenant::Tenant;
 use crate::journal::frame::{ENTRY_BYTES, EntryKind};
-use crate::journal::journal::{Current, Journal, Journaled, RETRY_DELAY};
+use crate::journal::journal::{Current, Journal, Journaled};
+use crate::journal::known::JOURNAL_FILES;
 use model::limits::DISK_BLOCK_BYTES;
-use runtime::notify::Notify;
-use runtime::{clock, timer};
-use std::cell::{Cell, RefCell};
+use runtime::{clock, fs};
 use std::rc::{Rc, Weak};
 
-/// The number of logs that are fsynced concurrently to free a journal file.
-const CLEANERS: usize = 16;
+/// A file has this much room for each active log, because each file costs each log an fsync.
+const BYTES_PER_LOG: u64 = 320 * 1024;
+/// A file grows only by this fraction of the volume's free space.
+const FREE_SPACE_DIVISOR: u64 = 16;
 
 impl Journal {
-    /// Sets the size that each file gets when it is next overwritten.
+    /// Sets the size that each file gets when it is next overwritten, and the size to which it may
+    /// grow with the active logs.
     ///
     /// # Panics
     /// As `new`.
-    pub fn resize(&self, file_bytes: u64) {
+    pub fn resize(&self, file_bytes: u64, file_bytes_max: u64) {
         self.files.set_wanted_bytes(file_bytes);
+        self.files.bytes_max.set(file_bytes_max);
     }
 
-    /// Makes the journal switch to its next file if any of its files is larger than configured. A
+    /// Makes the journal switch to its next file if any of its files is larger than it may be. A
     /// file shrinks when it is reused, so repeated calls shrink an idle journal too.
     pub fn shrink(&self) {
-        if self.files.largest_bytes() > self.files.wanted_bytes()
-            && self.files.largest_bytes() > self.next_file_bytes()
-        {
+        let is_too_large = |file| {
+            let bytes = self.files.bytes_of(file);
+            bytes > self.files.wanted_bytes() && bytes > self.next_file_bytes(file, 0)
+        };
+        if (0..JOURNAL_FILES).any(is_too_large) {
             let mut state = self.state.borrow_mut();
             state.on_snapshot_shrunk();
             state.is_rotation_due = true;
@@ -35,17 +40,35 @@ impl Journal {
         }
     }
 
-    /// The size of the next journal file. A running journal does not shrink below four times the
-    /// size of the snapshot of partition state that begins each file.
-    pub(super) fn next_file_bytes(&self) -> u64 {
+    /// The size that a file gets when it is overwritten. It grows with the `active` logs, and stays
+    /// while half as many logs exist. It does not shrink below four times the size of the snapshot
+    /// of partition state that begins each file.
+    pub(super) fn next_file_bytes(&self, sequence: u64, active: usize) -> u64 {
         let state = self.state.borrow();
         let carried = state.carried.values().flatten();
         let carried: usize = carried.map(|one| ENTRY_BYTES + one.entry.len as usize).sum();
         let snapshot = carried + 2 * ENTRY_BYTES * state.logs.len();
         let needed = (4 * snapshot).next_multiple_of(DISK_BLOCK_BYTES) as u64;
-        let current = state.current.as_ref().map_or(0, |current| current.file_bytes);
-        assert!(current.is_multiple_of(DISK_BLOCK_BYTES as u64), "files consist of whole blocks");
-        self.files.wanted_bytes().max(needed.min(current))
+        let least = self.files.wanted_bytes().max(needed.min(self.files.largest_bytes()));
+        let room_for = |logs: usize| (logs as u64 * BYTES_PER_LOG).min(self.files.bytes_max.get());
+        let kept = Some(self.files.bytes_of(sequence));
+        let kept = kept.filter(|bytes| *bytes <= room_for(2 * state.logs.len()));
+        let mut bytes = least.max(kept.unwrap_or(0));
+        if room_for(active) > bytes {
+            let free = fs::space(&self.data_dir).map_or(0, |(_, free)| free.max(0) as u64);
+            bytes = room_for(active).min(bytes + free / FREE_SPACE_DIVISOR);
+        }
+        bytes - bytes % DISK_BLOCK_BYTES as u64
+    }
+
+    /// Whether the journal has no room only because its checkpoint is still running.
+    pub(crate) fn is_full(&self) -> bool {
+        self.checkpoint.is_awaited()
+    }
+
+    /// Waits while `is_full`. The caller must hold no log's flush lock, which the checkpoint needs.
+    pub(crate) async fn until_not_full(&self) {
+        self.checkpoint.until_not_awaited().await;
     }
 
     /// Switches to the next journal file. Returns `NoRoom` if the previous file is still needed,
@@ -63,6 +86,9 @@ impl Journal {
                 || self.holds.get() > 0
                 || is_full_of_snapshot
             {
+                if !state.entries.is_empty() {
+                    self.checkpoint.on_filled(1.0);
+                }
                 return Err(Journaled::NoRoom);
             }
             assert!(!state.previous_cleaned, "no PreviousDone is pending");
@@ -75,7 +101,7 @@ impl Journal {
         };
         let left = self.state.borrow().current.as_ref().map(Current::duplicate);
         let sequence = left.as_ref().map(|left| left.sequence);
-        let begun = match self.begin_file().await {
+        let begun = match self.begin_file(users.len()).await {
             Ok(()) => self.mark_continued(left).await,
             failed => failed,
         };
@@ -91,6 +117,7 @@ impl Journal {
         if moved {
             // Free the previous file even if writing the new file's snapshot failed part-way. The
             // snapshot is then written again before the previous file is marked obsolete.
+            self.checkpoint.begin();
             runtime::spawn(self.me.upgrade().expect("alive while used").clean_previous(users));
         }
         begun.map_err(|error| self.outcome_of(error))
@@ -112,35 +139,9 @@ impl Journal {
     /// Fsyncs the segments of every log with appends in the previous file, and then has the writer
     /// task free that file. After a permanent failure, the file is never freed.
     async fn clean_previous(self: Rc<Self>, users: Vec<Weak<dyn Tenant>>) {
-        let queue = Rc::new(RefCell::new(users));
-        let (running, done) = (Rc::new(Cell::new(0)), Rc::new(Notify::default()));
-        let failed = Rc::new(Cell::new(false));
-        for _ in 0..CLEANERS.min(queue.borrow().len()) {
-            running.set(running.get() + 1);
-            let (queue, running, done, failed) =
-                (Rc::clone(&queue), Rc::clone(&running), Rc::clone(&done), Rc::clone(&failed));
-            runtime::spawn(async move {
-                loop {
-                    let next = queue.borrow_mut().pop();
-                    let Some(log) = next else { break };
-                    while let Some(log) = log.upgrade() {
-                        match log.sync_segments().await {
-                            Ok(()) => break,
-                            Err(error) if error.is_transient() => timer::sleep(RETRY_DELAY).await,
-                            Err(_) => {
-                                failed.set(true);
-                                break;
-                            }
-                        }
-                    }
-                }
-                running.set(running.get() - 1);
-                done.notify();
-            });
-        }
-        done.until(|| (running.get() == 0).then_some(())).await;
+        let is_synced = self.checkpoint.run(users, self.policy.linger_ns().is_some()).await;
         assert!(self.state.borrow().previous_busy, "the previous file is busy while it is cleaned");
-        if failed.get() {
+        if !is_synced {
             return;
         }
         self.state.borrow_mut().previous_cleaned = true;

@@ -7,17 +7,32 @@ use crate::StorageError;
 use crate::directory::open_file::OpenFile;
 use crate::log::log::{BackgroundSync, Log, Reached};
 use crate::log::read::Reading;
+use model::Offset;
 use std::rc::Rc;
 
 impl Log {
-    /// Writes the log's journaled bytes to its segments and fsyncs them. Unlike `sync_segments`, it
-    /// lets other flushes continue during the fsync.
-    pub(super) async fn sync_in_background(&self) -> Result<(), StorageError> {
-        let wanted = self.state.borrow().on_disk().offset;
+    /// Writes what an fsync up to `wanted` needs. The caller holds the flush lock.
+    pub(super) async fn write_for_sync(&self, wanted: Offset) -> Result<(), StorageError> {
+        let (synced, written, on_disk) = {
+            let state = self.state.borrow();
+            (state.synced, state.written, state.on_disk())
+        };
+        if self.is_offline() || synced.offset >= wanted.min(on_disk.offset) {
+            return Ok(());
+        }
+        if written.offset < wanted {
+            self.write_up_to(on_disk).await?;
+        }
+        self.sync_metadata().await
+    }
+
+    /// Writes the records below `wanted` to their segments and fsyncs them. Unlike `sync_segments`,
+    /// it lets other flushes continue during the fsync.
+    pub(super) async fn sync_in_background(&self, wanted: Offset) -> Result<(), StorageError> {
         // This keeps truncation and deletion from changing the segments meanwhile.
         let reading = Reading::begin(self).await;
         self.begin_flush().await;
-        let begun = self.begin_background_sync().await;
+        let begun = self.begin_background_sync(wanted).await;
         let ended = self.end_flush(begun.as_ref().map(drop).map_err(Clone::clone));
         let ended = match begun {
             Ok(Some((file, written))) => self.finish_background_sync(file, written).await,
@@ -33,8 +48,11 @@ impl Log {
     /// Writes the journaled bytes to the active segment. Returns the segment's file and the
     /// position written, for an fsync in the background. Returns `None` if the log needs no fsync,
     /// or needs one during which no other flush may run.
-    async fn begin_background_sync(&self) -> Result<Option<(Rc<OpenFile>, Reached)>, StorageError> {
-        let (index, on_disk) = {
+    async fn begin_background_sync(
+        &self,
+        wanted: Offset,
+    ) -> Result<Option<(Rc<OpenFile>, Reached)>, StorageError> {
+        let index = {
             let state = self.state.borrow();
             assert!(state.flushing && state.readers > 0, "the caller holds the log");
             let (index, on_disk) = (state.written.segment, state.on_disk());
@@ -42,18 +60,17 @@ impl Log {
             // An index may only describe what is fsynced, so it is stored between flushes.
             let is_index_due = u64::from(unindexed) > self.home().sync_behind.unindexed_bytes_max();
             let is_active = index + 1 == state.segments.len();
-            if state.synced.offset == on_disk.offset || is_index_due || !is_active {
+            if state.synced.offset >= wanted.min(on_disk.offset) || is_index_due || !is_active {
                 return Ok(None);
             }
-            (index, on_disk)
+            index
         };
         if self.is_offline() || self.background_sync.get() != BackgroundSync::Idle {
             return Ok(None);
         }
-        self.write_up_to(on_disk).await?;
+        self.write_for_sync(wanted).await?;
         let file = self.file_for_writing(index).await?;
         self.sync_metadata().await?;
-        assert!(on_disk.offset <= self.state.borrow().written.offset, "the segment has it all");
         self.background_sync.set(BackgroundSync::Running);
         Ok(Some((file, self.state.borrow().written)))
     }
@@ -133,7 +150,7 @@ mod tests {
                 log.idle.until(|| runs().then_some(())).await;
                 test(&log).await;
             };
-            let (synced, ()) = both(log.sync_in_background(), meanwhile).await;
+            let (synced, ()) = both(log.sync_in_background(Offset(1)), meanwhile).await;
             (synced.is_ok(), log.state.borrow().synced.offset)
         };
         machine.block_on(body).unwrap()

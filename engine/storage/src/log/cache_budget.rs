@@ -12,10 +12,11 @@ use std::time::Duration;
 const CONTENDED_FOR: Duration = Duration::from_secs(5);
 
 /// The memory budget that the tail caches of all shards share. Invariant: a claim never raises
-/// `claimed` above `limit`.
+/// `claimed` above `limit` plus `extra`.
 #[derive(Debug, Default)]
 pub struct CacheBudget {
     limit: AtomicUsize,
+    extra: AtomicUsize,
     claimed: AtomicUsize,
     contended_until_ns: AtomicU64,
 }
@@ -24,6 +25,15 @@ impl CacheBudget {
     /// Sets the number of bytes that all caches may claim together.
     pub fn set_limit(&self, bytes: usize) {
         self.limit.store(bytes, Relaxed);
+    }
+
+    /// Replaces one cache's extension of the limit.
+    pub(crate) fn extend(&self, old_bytes: usize, new_bytes: usize) {
+        self.extra.fetch_add(new_bytes.wrapping_sub(old_bytes), Relaxed);
+    }
+
+    fn limit(&self) -> usize {
+        self.limit.load(Relaxed) + self.extra.load(Relaxed)
     }
 
     /// The number of bytes that the caches have claimed.
@@ -38,7 +48,7 @@ impl CacheBudget {
         if !is_within_share && self.is_contended() {
             return false;
         }
-        let limit = self.limit.load(Relaxed);
+        let limit = self.limit();
         let more = |claimed: usize| Some(claimed + bytes).filter(|all| *all <= limit);
         let is_claimed = self.claimed.fetch_update(Relaxed, Relaxed, more).is_ok();
         if !is_claimed && is_within_share {
@@ -55,7 +65,6 @@ impl CacheBudget {
     /// Whether tail caches must return the memory that they hold beyond their fair shares, because
     /// the limit is exceeded or another cache recently found no room.
     pub(crate) fn is_contended(&self) -> bool {
-        self.claimed() > self.limit.load(Relaxed)
-            || clock::now() < Nanos(self.contended_until_ns.load(Relaxed))
+        self.claimed() > self.limit() || clock::now() < Nanos(self.contended_until_ns.load(Relaxed))
     }
 }

@@ -1,20 +1,23 @@
-//! Flushes a log to disk. Small durable appends go through the journal, and everything else goes
-//! directly to the segment. This module also seals full segments.
+//! Flushes a log to disk. The directory's write policy chooses between the journal and a direct
+//! write to the segment. This module also seals full segments.
 
 use crate::directory::open_file::OpenFile;
 use crate::error::{ErrorScope, StorageError};
 use crate::journal::frame::{Entry, EntryKind, LogPosition, checksum_of_batches};
 use crate::journal::journal::{Journal, Journaled};
-use crate::journal::known::BULK_BYTES;
-use crate::log::log::{Flushed, Log, LogState, Reached, block_floor, create_file, open_file};
+use crate::log::log::{
+    Flushed, Log, LogState, Reached, block_floor, create_file, open_file, phase_of,
+};
 use crate::log::segment::LogSegment;
+use crate::write_policy::{FlushSize, WriteKind};
 use model::Offset;
 use model::limits::DISK_BLOCK_BYTES;
 use runtime::budget::Held;
 use runtime::buffer::{ChunkWriter, DiskRange, SharedBytes};
+use runtime::clock::{self, Nanos};
 use runtime::file::File;
+use runtime::fs;
 use runtime::notify::Notify;
-use runtime::{clock, fs};
 use std::cell::Ref;
 use std::io;
 use std::rc::Rc;
@@ -26,10 +29,19 @@ const WRITE_PIECES_MAX: usize = 64;
 /// shared memory to their segment.
 const LAG_RETRY: Duration = Duration::from_secs(1);
 
-/// A write of fewer bytes than this to a segment is mostly padding and rewritten bytes.
-const SMALL_WRITE_BYTES: u32 = 2 * DISK_BLOCK_BYTES as u32;
 /// With this number of segment writes in progress, one journal write is faster than further ones.
 const CONCURRENT_WRITES: usize = 4;
+/// With this number of active logs, their periodic writes would take much of a volume's operations.
+const MANY_LOGS: usize = 128;
+
+/// The part of a log that one flush sends to the journal.
+struct JournalAppend {
+    entry: Entry,
+    bytes: Vec<SharedBytes>,
+    size: FlushSize,
+    /// The position after the entry.
+    to: Reached,
+}
 
 impl Log {
     /// Makes everything appended so far survive a process crash or, with `durable`, a power loss.
@@ -43,12 +55,22 @@ impl Log {
         let home = self.home();
         let _flushing = durable.then(|| home.pacer().flushing());
         let _writing = (!durable).then(|| Rc::clone(&home.writing));
+        // One of many logs rarely gets a second append within a frame.
+        if home.policy.next_frame_at().is_some() && home.cache.holders() < MANY_LOGS {
+            self.join_group(&home, durable).await;
+            if !durable && self.writes_behind.get() && self.unsynced_records() == 0 {
+                // This flush was due only for the write-behind. Later appends join the group.
+                self.begin_flush().await;
+                return self.end_flush(Ok(())).map(|()| self.flushed());
+            }
+        }
         self.begin_flush().await;
         let mut result = self.flush_group(durable).await;
         if result.as_ref().is_err_and(StorageError::is_full) {
             Box::pin(self.reclaim_space()).await;
             result = Box::pin(self.flush_group(durable)).await;
         }
+        self.state.borrow_mut().needs_room = false;
         if result.as_ref().is_err_and(StorageError::is_transient) {
             let mut state = self.state.borrow_mut();
             let reached = if durable { state.durable() } else { state.safe() };
@@ -72,9 +94,15 @@ impl Log {
     #[must_use]
     pub fn prefers_journal(&self) -> bool {
         let (state, home) = (self.state.borrow(), self.home());
-        if Rc::strong_count(&home.writing) <= CONCURRENT_WRITES {
+        let is_awaited = state.safe().offset < state.log_end;
+        let is_one_of_many =
+            home.cache.holders() >= MANY_LOGS && home.policy.journals(FlushSize::Medium);
+        let is_crowded = Rc::strong_count(&home.writing) > CONCURRENT_WRITES;
+        if !(is_crowded || is_one_of_many && home.cache.lasts()) {
             return false;
         }
+        let bytes_max =
+            if is_one_of_many { FlushSize::MEDIUM_BYTES } else { FlushSize::SMALL_BYTES };
         let active = state.segments.len() - 1;
         let is_within = |from: Reached, bytes: u32| {
             from.segment == active
@@ -83,13 +111,14 @@ impl Log {
         // On a full disk a write can succeed where an fsync has failed.
         let was_full =
             || state.sync_retry_at.0 > 0 && clock::now() < state.sync_retry_at + 5 * LAG_RETRY;
-        // A producer that waits for this flush must not wait for an fsync of the segment.
-        let may_sync = state.safe().offset == state.log_end
-            || !home.cache.lasts() && is_within(state.durable(), BULK_BYTES);
-        home.journal.is_some()
-            && is_within(state.on_disk(), SMALL_WRITE_BYTES)
-            && may_sync
-            && !was_full()
+        // The journal continues only from a durable position. If that is far behind, the segment
+        // needs one fsync first, for which no producer must wait, and not all logs at once.
+        let is_cached = state.durable().position >= state.segments[active].cached_from();
+        let may_sync = match is_cached && is_within(state.durable(), FlushSize::MEDIUM_BYTES) {
+            true => !is_awaited || is_one_of_many || !home.cache.lasts(),
+            false => !is_awaited && Rc::strong_count(&home.syncing) <= 2 * CONCURRENT_WRITES,
+        };
+        home.journal.is_some() && is_within(state.on_disk(), bytes_max) && may_sync && !was_full()
     }
 
     /// Notified after each flush or failure of this log. The owner of the log also notifies it
@@ -148,18 +177,28 @@ impl Log {
     }
 
     async fn flush_group(&self, durable: bool) -> Result<(), StorageError> {
-        if self.is_offline() {
-            return Err(StorageError::Offline);
+        loop {
+            if self.is_offline() {
+                return Err(StorageError::Offline);
+            }
+            let Some(journal) = self.home().journal.clone().filter(|_| durable) else { break };
+            // Appends continue during the awaits below, so the range to flush is fixed now, by its
+            // end position and offset.
+            let Some(append) = self.journal_step() else { break };
+            if self.flush_to_journal(&journal, append).await? {
+                return Ok(());
+            }
+            if !journal.is_full() {
+                break;
+            }
+            // An fsync for each flush would delay the checkpoint further, so the producers wait.
+            let _ = self.end_flush(Ok(()));
+            journal.until_not_full().await;
+            self.begin_flush().await;
         }
-        // Appends continue during the awaits below, so the range to flush is fixed now, by its end
-        // position and offset.
-        let journal = if durable { self.home().journal.clone() } else { None };
-        if let Some(journal) = journal
-            && let Some((entry, to, behind, bytes)) = self.journal_step()
-            && self.flush_to_journal(&journal, entry, to, behind, bytes).await?
-        {
-            return Ok(());
-        }
+        // A write-behind of records that the journal has made durable needs no fsync.
+        let durable = durable && self.unsynced_records() > 0;
+        let _syncing = durable.then(|| Rc::clone(&self.home().syncing));
         self.flush_segment(durable).await
     }
 
@@ -195,45 +234,72 @@ impl Log {
         Ok(())
     }
 
-    /// Prepares the journal append for this flush. Returns the journal entry, the log position
-    /// after it, the position up to which earlier journaled bytes should now be written to their
-    /// segment, and the bytes to journal. Returns `None` if the flush must go directly to the
+    /// The size class of a flush from `from` to position `end` of the same segment.
+    fn size_of(&self, state: &LogState, from: Reached, end: u32) -> FlushSize {
+        let (segment, bytes) = (&state.segments[from.segment], end - from.position);
+        let batch_bytes = || segment.header_at(from.position).map_or(bytes, |batch| batch.bytes);
+        self.home.borrow().policy.size_of(bytes, batch_bytes)
+    }
+
+    /// Prepares the journal append for this flush. Returns `None` if the flush goes directly to the
     /// segment.
-    fn journal_step(&self) -> Option<(Entry, Reached, Option<Reached>, Vec<SharedBytes>)> {
-        let state = self.state.borrow();
+    fn journal_step(&self) -> Option<JournalAppend> {
+        let (state, home) = (self.state.borrow(), self.home.borrow());
         let (index, from) = (state.segments.len() - 1, state.durable());
         let segment = &state.segments[index];
         assert!(from.offset <= state.log_end, "the durable offset is at most the log end offset");
         let len = segment.end.checked_sub(from.position)?;
         let fits = from.segment == index && state.written.segment == index;
-        if !fits || len == 0 || len > BULK_BYTES || from.position < segment.cached_from() {
+        // An fsync is cheaper than journaling much that the segment already has.
+        let is_written = state.written.position > from.position + FlushSize::MEDIUM_BYTES;
+        if !fits || len == 0 || is_written || from.position < segment.cached_from() {
+            return None;
+        }
+        let size = self.size_of(&state, state.on_disk(), segment.end);
+        if !home.policy.journals(size) {
             return None;
         }
         let at =
             LogPosition { segment: segment.base, position: from.position, offset: from.offset };
         let to = Reached { segment: index, position: segment.end, offset: state.log_end };
         let (kind, partition, end) = (EntryKind::Append, self.id, state.log_end);
-        let mut bytes = self.home().shared_lists.borrow_mut().pop().unwrap_or_default();
+        let mut bytes = home.shared_lists.borrow_mut().pop().unwrap_or_default();
         segment.share_cached(from.position, segment.end, &mut bytes);
         let entry = Entry { kind, partition, at, end, len, crc: checksum_of_batches(&bytes) };
-        let behind = state.lags(self.write_factor(&state)).then_some(from);
         assert!(to.offset > from.offset, "bytes that are journaled hold records");
         let bytes_are_all = || bytes.iter().map(|piece| piece.len()).sum::<usize>() == len as usize;
         assert!(bytes.len() > 8 || bytes_are_all(), "an entry's pieces are its bytes");
-        Some((entry, to, behind, bytes))
+        // A trial would make all of these logs write their segments, so it needs a lasting backlog.
+        let is_background = state.kept.offset == end && home.cache.holders() >= MANY_LOGS;
+        let size =
+            if is_background && !home.policy.has_backlog() { FlushSize::Small } else { size };
+        Some(JournalAppend { entry, bytes, size, to })
     }
 
-    /// Appends `entry` and its `bytes` to the journal. Returns true once they are durable, and
-    /// false if the journal has no room. Concurrently writes the earlier journaled bytes up to
-    /// `behind` to their segment.
+    /// The position of the first write-behind after `written`. Each log has its own grid of such
+    /// positions, or logs that grow alike would all write at the same time.
+    fn next_write_behind(&self, written: u32) -> u32 {
+        let step = self.home.borrow().cache.write_behind_bytes();
+        let phase = phase_of(self.number, step.into()) as u32;
+        (written + step / 8 + phase).next_multiple_of(step) - phase
+    }
+
+    /// Appends to the journal. Returns true once the bytes are durable, and false if the journal has
+    /// no room. Concurrently does the segment's write-behind and preallocation, if they are due.
     async fn flush_to_journal(
         &self,
         journal: &Journal,
-        entry: Entry,
-        to: Reached,
-        behind: Option<Reached>,
-        mut bytes: Vec<SharedBytes>,
+        JournalAppend { entry, mut bytes, size, to }: JournalAppend,
     ) -> Result<bool, StorageError> {
+        let (on_disk, lags, is_short) = {
+            let mut state = self.state.borrow_mut();
+            let (on_disk, lags) = (state.on_disk(), state.lags());
+            if lags || on_disk.position == state.written.position {
+                state.write_behind_at = self.next_write_behind(on_disk.position);
+            }
+            let is_short = state.is_short_of_room(to.segment, to.position);
+            (on_disk, lags, is_short && clock::now() >= state.lag_retry_at)
+        };
         let handed = async {
             let journaled = journal.append(entry, &mut bytes).await;
             bytes.clear();
@@ -254,6 +320,7 @@ impl Log {
                         "the journaled offset is at most the log end offset"
                     );
                     state.journaled = to;
+                    journal.policy.on_flushed(size, to.position - on_disk.position);
                     if state.has_memory_only_bytes() {
                         state.kept_since = clock::now();
                     }
@@ -267,15 +334,16 @@ impl Log {
                 }
             }
         };
-        let Some(behind) = behind else { return handed.await };
-        let index = behind.segment;
-        let from = self.state.borrow().written.position;
-        // This runs at most once per 64 KiB of the log. It is boxed to keep the flush future small,
-        // because every log has one.
+        if !lags && !is_short {
+            return handed.await;
+        }
+        // This is rare. It is boxed to keep the flush future small, because every log has one.
         let moved_on = Box::pin(async {
-            let file = self.file_for_writing(index).await?;
-            self.make_room(index, &file, behind.position).await?;
-            self.write_range(index, &file, from, behind.position, behind.offset, false).await
+            if lags {
+                return self.write_up_to(on_disk).await;
+            }
+            let file = self.file_for_writing(to.segment).await?;
+            self.make_room(to.segment, &file, to.position).await
         });
         let (handed, moved_on) = runtime::both(handed, moved_on).await;
         match moved_on {
@@ -434,8 +502,10 @@ impl Log {
         }
         runtime::spawn(async move {
             self.begin_flush().await;
-            let safe = self.state.borrow().safe();
+            let (home, safe) = (self.home(), self.state.borrow().safe());
+            home.writes_behind.update(|count| count + 1);
             let result = if self.is_offline() { Ok(()) } else { self.write_up_to(safe).await };
+            home.writes_behind.update(|count| count - 1);
             // A failure is reported by the directory's health, or by the log's next flush.
             let _ = self.end_flush(result);
             self.writes_behind.set(false);
@@ -522,6 +592,8 @@ impl Log {
         // direct write that spans written and unwritten extents to a worker thread. With dsync, do
         // not split: two device flushes cost more than the worker.
         let start = block_floor(from);
+        let (started, on_disk) = (clock::now(), self.state.borrow().on_disk());
+        let size = self.size_of(&self.state.borrow(), on_disk, end.max(on_disk.position));
         let rest = if from == start || dsync { start } else { start + DISK_BLOCK_BYTES as u32 };
         let head = async {
             if start < rest {
@@ -557,6 +629,8 @@ impl Log {
         if durable && !dsync {
             Box::pin(self.sync_file(index, file)).await?;
         }
+        let new_bytes = end.saturating_sub(on_disk.position);
+        self.report_write(durable, started, size, end - from, new_bytes);
         if durable {
             if self.state.borrow().synced.position == 0 {
                 Box::pin(self.journal_first_sync(reached)).await;
@@ -566,6 +640,23 @@ impl Log {
             self.home().sync_behind.on_written(self, end - from);
         }
         Ok(())
+    }
+
+    /// Reports a segment write to the write policy. `new_bytes` of it were not in the journal.
+    fn report_write(
+        &self,
+        durable: bool,
+        started: Nanos,
+        size: FlushSize,
+        bytes: u32,
+        new_bytes: u32,
+    ) {
+        let home = self.home.borrow();
+        let kind = if durable { WriteKind::Synced } else { WriteKind::Unsynced };
+        // Without an fsync, another mode would take a different path only for medium flushes.
+        let has_choice = durable || size == FlushSize::Medium && !home.policy.journals(size);
+        home.policy.on_flushed(if has_choice { size } else { FlushSize::Huge }, new_bytes);
+        home.policy.on_write(kind, started, bytes.into(), new_bytes.into());
     }
 
     /// Writes the blocks from the block-aligned position `start` towards `end`, as far as one

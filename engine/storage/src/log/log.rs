@@ -13,7 +13,6 @@ use crate::directory::log_dir::LogDir;
 use crate::directory::preallocation::Charge;
 use crate::directory::tenant::{Tenant, TenantMarks};
 use crate::journal::frame::{Entry, EntryKind, LogPosition};
-use crate::journal::known::BULK_BYTES;
 use crate::log::leader_epochs::LeaderEpochs;
 use crate::log::left_tails::label;
 use crate::log::segment::{LogSegment, Slab};
@@ -40,6 +39,10 @@ const WRITTEN_BYTES: u32 = SLAB_BYTES as u32;
 /// write costs wake-ups whatever its size.
 const WRITE_FACTOR_MAX: u64 = 4;
 const WRITTEN_AFTER: Duration = Duration::from_millis(500);
+/// The deadlines of those writes fall on ticks, so that quiet logs share one journal write. Each
+/// group of logs has its own ticks, so that thousands of logs do not write at once.
+const WRITE_TICK_NS: u64 = 250_000_000;
+const LOGS_PER_TICK: u32 = 64;
 
 /// The offsets up to which a log's records survive a process crash and a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +98,8 @@ pub struct Log {
     /// while no flush, disk read, compaction or deletion is running.
     pub(super) home: RefCell<Rc<LogDir>>,
     settings: Cell<LogSettings>,
+    /// The number of logs that were opened before this one, which staggers their writes.
+    pub(super) number: u32,
     me: Weak<Self>,
     pub(super) state: RefCell<LogState>,
     /// Wakes the tasks that wait for the flush lock, or for one of the counters and flags of this
@@ -157,6 +162,11 @@ pub(super) struct LogState {
     /// (`WRITTEN_AFTER`) counts: when bytes first were only in shared memory, or the last segment
     /// write since then.
     pub(super) kept_since: Nanos,
+    /// The position at which the journaled bytes are next written to their segment.
+    pub(super) write_behind_at: u32,
+    /// Set if appends since the last flush have tried shared memory, which takes only records whose
+    /// disk space is allocated.
+    pub(super) needs_room: bool,
     pub(super) epochs: LeaderEpochs,
     pub(super) epochs_stored: bool,
     /// Whether the directory entries of all segment files are durable. Creating a file clears it.
@@ -201,6 +211,11 @@ pub(super) fn new_history() -> u64 {
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
+/// A point within `period` for each number. Any run of consecutive numbers is spread evenly.
+pub(super) fn phase_of(number: u32, period: u64) -> u64 {
+    (u64::from(number.reverse_bits()) * period) >> u32::BITS
+}
+
 pub(crate) fn block_floor(position: u32) -> u32 {
     position / DISK_BLOCK_BYTES as u32 * DISK_BLOCK_BYTES as u32
 }
@@ -241,6 +256,8 @@ impl Log {
     }
 
     /// Builds a log from segments that are completely fsynced.
+    ///
+    /// Long: one line for each field.
     pub(crate) fn new(
         home: &Rc<LogDir>,
         id: TopicPartition,
@@ -262,6 +279,7 @@ impl Log {
             id,
             home: RefCell::new(Rc::clone(home)),
             settings: Cell::new(settings),
+            number: home.logs_opened.replace(home.logs_opened.get().wrapping_add(1)),
             me: Weak::clone(me),
             state: RefCell::new(LogState {
                 segments,
@@ -272,6 +290,8 @@ impl Log {
                 journaled: reached,
                 kept: reached,
                 kept_since: Nanos::default(),
+                write_behind_at: 0,
+                needs_room: false,
                 epochs,
                 epochs_stored: true,
                 names_synced: true,
@@ -405,14 +425,14 @@ impl Log {
             && state.durable().offset < state.log_end
             && clock::now() >= state.sync_retry_at;
         let factor = self.write_factor(&state);
-        !state.offline && (needs_sync || state.lags(factor) || state.is_memory_write_due(factor))
+        !state.offline && (needs_sync || state.lags() || state.is_memory_write_due(factor))
     }
 
-    /// The factor, from 1 to `WRITE_FACTOR_MAX`, that scales how many journaled or shared-memory
+    /// The factor, from 1 to `WRITE_FACTOR_MAX`, that scales how many shared-memory
     /// bytes accumulate before they are written to the segment. Within that range, it keeps one
     /// write to an eighth of the log's share of the tail cache, and of the segment's allocated
     /// space.
-    pub(super) fn write_factor(&self, state: &LogState) -> u32 {
+    fn write_factor(&self, state: &LogState) -> u32 {
         let allocated = state.segments[state.written.segment].allocated;
         let bytes = (self.home.borrow().cache.share_bytes() as u64).min(allocated) / 8;
         (bytes / u64::from(WRITTEN_BYTES)).clamp(1, WRITE_FACTOR_MAX) as u32
@@ -434,7 +454,9 @@ impl Log {
             return None;
         }
         let state = self.state.borrow();
-        let due = (state.kept_since + WRITTEN_AFTER).max(state.lag_retry_at);
+        let Nanos(latest) = state.kept_since + WRITTEN_AFTER;
+        let phase = phase_of(self.number / LOGS_PER_TICK, WRITE_TICK_NS);
+        let due = Nanos(latest - (latest + phase) % WRITE_TICK_NS).max(state.lag_retry_at);
         assert!(
             state.kept.offset <= state.log_end,
             "the shared-memory offset is at most the log end offset"
@@ -456,6 +478,8 @@ impl Log {
         let has_place = state.written.segment == index && end <= active.allocated;
         let is_held = active.lasting_from.is_some_and(|from| from <= safe.position);
         let may_keep = self.home().cache.lasts() && !self.is_leaving.get();
+        // A partition's first batch does not create its segment, because thousands may come at once.
+        state.needs_room = may_keep && safe.position > 0;
         if !has_place || safe.segment != index || !is_held || !may_keep {
             return false;
         }
@@ -806,15 +830,15 @@ impl LogState {
     /// Whether enough bytes are only in shared memory to be worth a write.
     fn is_memory_write_due(&self, factor: u32) -> bool {
         self.has_memory_only_bytes()
-            && self.kept.position >= self.written.position + factor * WRITTEN_BYTES
+            && self.kept.position >= self.on_disk().position + factor * WRITTEN_BYTES
             && clock::now() >= self.lag_retry_at
     }
 
     /// Whether enough journaled bytes are missing from their segment to be worth a write.
-    pub(crate) fn lags(&self, factor: u32) -> bool {
+    pub(crate) fn lags(&self) -> bool {
         let durable = self.durable();
         durable.segment == self.written.segment
-            && durable.position >= self.written.position + factor * BULK_BYTES
+            && durable.position > self.written.position.max(self.write_behind_at)
             && clock::now() >= self.lag_retry_at
     }
 
@@ -919,8 +943,25 @@ impl Tenant for Log {
         self.unsynced_bytes()
     }
 
-    fn sync_segments(self: Rc<Self>) -> Pin<Box<dyn Future<Output = Result<(), StorageError>>>> {
-        Box::pin(async move { self.sync_in_background().await })
+    fn journaled(&self) -> (Offset, u32) {
+        let state = self.state.borrow();
+        let Reached { offset, position, .. } = state.on_disk();
+        let is_behind = offset > state.written.offset;
+        (offset, if is_behind { state.write_behind_at.saturating_sub(position) } else { 0 })
+    }
+
+    fn prepare_sync(self: Rc<Self>, end: Offset) -> Pin<Box<dyn Future<Output = ()>>> {
+        Box::pin(async move {
+            self.begin_flush().await;
+            let _ = self.end_flush(self.write_for_sync(end).await);
+        })
+    }
+
+    fn sync_segments(
+        self: Rc<Self>,
+        end: Offset,
+    ) -> Pin<Box<dyn Future<Output = Result<(), StorageError>>>> {
+        Box::pin(async move { self.sync_in_background(end).await })
     }
 
     fn close_files(&self) {

@@ -31,7 +31,16 @@ impl LogState {
 
     fn ahead_bytes(&self) -> u64 {
         const { assert!(AHEAD_BYTES_MIN.is_multiple_of(DISK_BLOCK_BYTES as u64)) };
-        (self.recent_bytes / 2).clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX)
+        let unwritten = self.safe().position.saturating_sub(self.written.position);
+        (self.recent_bytes / 2)
+            .max(2 * u64::from(unwritten))
+            .clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX)
+    }
+
+    /// Whether shared memory would soon refuse appends beyond `end`, for lack of allocated space.
+    pub(super) fn is_short_of_room(&self, index: usize, end: u32) -> bool {
+        (self.needs_room || self.has_memory_only_bytes())
+            && self.segments[index].allocated < whole_blocks(end) + self.ahead_bytes() / 2
     }
 }
 
@@ -47,13 +56,7 @@ impl Log {
         let (allocated, needed, is_short) = {
             let state = self.state.borrow();
             assert!(state.flushing, "only the flush changes the length of a segment");
-            let (allocated, needed) = (state.segments[index].allocated, whole_blocks(end));
-            // Shared memory accepts only records whose disk space is allocated, so allocate early.
-            (
-                allocated,
-                needed,
-                state.has_memory_only_bytes() && allocated < needed + state.ahead_bytes() / 2,
-            )
+            (state.segments[index].allocated, whole_blocks(end), state.is_short_of_room(index, end))
         };
         if needed > allocated || is_short {
             Box::pin(self.allocate(index, file, needed.max(allocated), needed)).await?;

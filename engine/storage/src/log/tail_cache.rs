@@ -31,6 +31,10 @@ const EXCESS_BYTES_MIN: usize = 2 << 20;
 /// budget.
 const CLASSES: [usize; 3] = [8 * 1024, 32 * 1024, SLAB_BYTES];
 
+/// The bounds of the journaled bytes that a log collects for one write to its segment. With the
+/// batch that exceeds it, the upper one still takes a single operation of a cloud volume.
+const WRITE_BEHIND_BYTES: (usize, usize) = (32 * 1024, 224 * 1024);
+
 /// Owns the memory that the logs of one shard append to and read from.
 pub struct TailCache {
     /// The size to which this cache may grow without claiming more from the memory budget that all
@@ -40,6 +44,8 @@ pub struct TailCache {
     /// `bytes_max`, is the most that it ever claims.
     fair_bytes: Cell<usize>,
     bytes_max: usize,
+    /// The bytes by which this cache has extended that budget for its active logs.
+    extra_bytes: Cell<usize>,
     /// The largest size beyond the budget since the last release, and in the current period.
     peak_bytes: Cell<Option<usize>>,
     period_peak_bytes: Cell<usize>,
@@ -98,6 +104,12 @@ impl TailCache {
             "a cache has one budget"
         );
         self.fair_bytes.set(fair_bytes.clamp(Self::BYTES_MIN, self.bytes_max));
+    }
+
+    /// Adds `bytes` to the shared budget on behalf of this cache, in place of its earlier addition.
+    pub fn extend_budget(&self, bytes: usize) {
+        let shared = self.shared.get().expect("the cache has joined a budget");
+        shared.extend(self.extra_bytes.replace(bytes), bytes);
     }
 
     /// Whether it cannot grow because the file system of its shared memory is full.
@@ -229,6 +241,7 @@ impl TailCache {
             budget_bytes: Cell::new(slabs * SLAB_BYTES),
             fair_bytes: Cell::new(slabs * SLAB_BYTES),
             bytes_max: slabs * SLAB_BYTES,
+            extra_bytes: Cell::new(0),
             peak_bytes: Cell::new(None),
             period_peak_bytes: Cell::new(0),
             trims: Cell::new(0),
@@ -242,9 +255,28 @@ impl TailCache {
         })
     }
 
+    /// The number of logs that hold slabs, which are the recently active ones.
+    pub(crate) fn holders(&self) -> usize {
+        self.holders.get()
+    }
+
+    /// The size at which every active log can collect a full write-behind.
+    #[must_use]
+    pub fn wanted_bytes(&self) -> usize {
+        self.holders.get() * (WRITE_BEHIND_BYTES.1 + SLAB_BYTES)
+    }
+
+    /// The journaled bytes that each log can collect before the cache needs their slabs.
+    pub(crate) fn write_behind_bytes(&self) -> u32 {
+        let (least, most) = WRITE_BEHIND_BYTES;
+        let bytes = (2 * self.share_bytes()).saturating_sub(CLASSES[self.class_for(0)]);
+        ((bytes + least / 2) / least * least).clamp(least, most) as u32
+    }
+
     /// The bytes that each log may hold so that half of the cache stays free.
     pub(crate) fn share_bytes(&self) -> usize {
-        self.budget_bytes.get().max(self.fair_bytes.get()) / 2 / (self.holders.get() + 1)
+        let fair = if self.is_out_of_shared_memory() { 0 } else { self.fair_bytes.get() };
+        self.budget_bytes.get().max(fair) / 2 / (self.holders.get() + 1)
     }
 
     /// The size class of a slab for `bytes`: that of a log's fair share, or a larger one if a batch

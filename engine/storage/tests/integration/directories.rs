@@ -221,6 +221,7 @@ fn begin(found: Found) -> TestNode {
         id: dir.superblock().directory_id,
         health: Arc::default(),
         reserve: Arc::clone(reserve),
+        policy: Arc::default(),
     };
     let shared: Vec<SharedDir> = dirs.iter().map(shared).collect();
     let dirs: Vec<_> = dirs.into_iter().map(|(dir, _)| dir).collect();

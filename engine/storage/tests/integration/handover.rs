@@ -33,7 +33,13 @@ async fn shard(shard: usize) -> LogManager {
     fs::create_dir_all(&Path::new(DIR).join("partitions")).unwrap();
     fs::sync_file_system(Path::new(DIR)).await.unwrap();
     let (health, reserve) = (Arc::default(), Arc::default());
-    let dirs = [SharedDir { path: DIR.into(), id: DirectoryId([2; 16]), health, reserve }];
+    let dirs = [SharedDir {
+        path: DIR.into(),
+        id: DirectoryId([2; 16]),
+        health,
+        reserve,
+        policy: Arc::default(),
+    }];
     let config = LogManagerConfig {
         shard,
         journal_bytes: 3 << 20,
@@ -117,7 +123,7 @@ fn power_cut_while_a_journal_file_shrinks_reports_no_lost_records() {
             let shard = shard(0).await;
             let log = create(&shard).await;
             append(&log, 5).await;
-            shard.resize_journals(3 << 17);
+            shard.resize_journals(3 << 17, 0);
             // Each switch shrinks one file, whose frames may record its old length.
             for switch in 0..=switches {
                 shard.shrink_journals();
@@ -145,13 +151,13 @@ fn a_journal_shrinks_while_idle_and_grows_when_there_is_space() {
             let shard = shard(0).await;
             let log = create(&shard).await;
             append(&log, 5).await;
-            shard.resize_journals(3 << 17);
+            shard.resize_journals(3 << 17, 0);
             for _ in 0..4 {
                 shard.shrink_journals();
                 timer::sleep(Duration::from_secs(1)).await;
             }
             assert_eq!(lengths(), [128; 3]);
-            shard.resize_journals(3 << 22);
+            shard.resize_journals(3 << 22, 0);
             disk.set_capacity(Some(3 << 20));
             let frames = || shard.homes()[0].journal().unwrap().frames();
             let before = frames();

@@ -6,6 +6,7 @@ mod handover;
 mod journal;
 mod loaders;
 mod log;
+mod many_logs;
 mod preallocation;
 mod repair;
 mod retention;

@@ -90,7 +90,7 @@ struct Node {
 fn shared_dir(dir: &DataDir, reserve: &Arc<Reserve>) -> SharedDir {
     let (path, reserve) = (dir.path().to_owned(), Arc::clone(reserve));
     let id = dir.superblock().directory_id;
-    SharedDir { path, id, health: Arc::new(Health::default()), reserve }
+    SharedDir { path, id, health: Arc::new(Health::default()), reserve, policy: Arc::default() }
 }
 
 /// Frees the space of deleted partitions, and refills the reserved disk space of each online log

@@ -6,6 +6,7 @@ use std::fmt::{Display, Write as _};
 use std::path::Path;
 use storage::directory::log_manager::SharedDir;
 use storage::directory::quarantine::doubtful_bytes;
+use storage::write_policy::Limit;
 
 pub(super) fn put(node: &Node, out: &mut String) {
     put_header(out, "weir_directory_offline");
@@ -19,6 +20,15 @@ pub(super) fn put(node: &Node, out: &mut String) {
     put_each("weir_directory_preallocated_bytes", &|dir| dir.reserve.preallocation().bytes());
     put_each("weir_directory_full", &|dir| dir.reserve.is_full_now().into());
     put_each("weir_directory_quarantined_bytes", &|dir| doubtful_bytes(&dir.path));
+    let name = "weir_directory_write_limit";
+    put_header(out, name);
+    for dir in &node.dirs {
+        let (path, current) = (dir.path.to_string_lossy(), dir.policy.limit());
+        for (limit, text) in Limit::ALL {
+            let value = u8::from(current == Some(limit));
+            let _ = writeln!(out, "{name}{{dir=\"{}\",limit=\"{text}\"}} {value}", label(&path));
+        }
+    }
 }
 
 fn put_sample(out: &mut String, name: &str, dir: &Path, value: impl Display) {

@@ -1,0 +1,93 @@
+//! The best that a disk has recently done, from which follows what limits it when it is saturated.
+
+use super::window::{PROMPT_NS, Window, Write, WriteKind};
+
+/// Volumes are provisioned with about this bandwidth per operation. It decides between the two
+/// limits only if the peaks that the disk has reached do not.
+const BYTES_PER_OPERATION: f64 = 32_768.0;
+/// A rate is the limit if it is nearer to its peak than the other rate, by this part of the peak.
+const CLEAR_LEAD: f64 = 0.2;
+/// The part of a peak that remains after each window, because a disk can become slower.
+const PEAK_DECAY: f64 = 0.999;
+
+/// The resource for which the writes of a saturated disk wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Limit {
+    /// Bytes per second.
+    Bandwidth,
+    /// Operations per second.
+    Iops,
+    /// The time that the device takes to make a write durable.
+    Flushes,
+}
+
+impl Limit {
+    /// Each limit with its metric label.
+    pub const ALL: [(Self, &str); 3] =
+        [(Self::Bandwidth, "bandwidth"), (Self::Iops, "iops"), (Self::Flushes, "flushes")];
+}
+
+/// The lowest latencies and the highest rates since the disk was last idle.
+#[derive(Debug, Default)]
+pub(super) struct DiskProfile {
+    /// The latency and the size of the fastest durable write, and of the fastest other one.
+    durable: Option<(u64, u64)>,
+    unsynced: Option<(u64, u64)>,
+    /// The highest bytes and operations per second.
+    peaks: [f64; 2],
+}
+
+/// The bytes and the operations per second. A durable segment write also commits metadata.
+fn rates(window: &Window) -> [f64; 2] {
+    [window.bytes, window.writes + window.synced_writes].map(|count| window.per_s(count))
+}
+
+impl DiskProfile {
+    pub(super) fn on_write(&mut self, write: &Write) {
+        let fastest = match write.kind {
+            WriteKind::Frame | WriteKind::Synced => &mut self.durable,
+            WriteKind::Unsynced | WriteKind::Zeroes => &mut self.unsynced,
+        };
+        let this = (write.latency_ns(), write.bytes.max(1));
+        *fastest = Some(fastest.unwrap_or(this).min(this));
+    }
+
+    pub(super) fn on_saturated(&mut self, window: &Window) {
+        for (peak, rate) in self.peaks.iter_mut().zip(rates(window)) {
+            // One window can be faster than the disk, while a burst allowance lasts.
+            *peak = (*peak * PEAK_DECAY).max(peak.midpoint(rate));
+        }
+    }
+
+    /// What limited the disk during a window in which it was saturated. Nothing did if its writes
+    /// only took their usual latency.
+    pub(super) fn limit_of(&self, window: &Window) -> Option<Limit> {
+        let [bytes, operations] = rates(window);
+        let lead = bytes / self.peaks[0] - operations / self.peaks[1];
+        let is_bandwidth = match lead.abs() > CLEAR_LEAD {
+            true => lead > 0.0,
+            false => bytes >= operations * BYTES_PER_OPERATION,
+        };
+        let (flush_ns, flush_bytes) = self.durable.unwrap_or_default();
+        let is_queueing = window.durable_ns() > flush_ns * 5 / 2;
+        let flushing_ns = (window.frames + window.synced_writes) * flush_ns;
+        let waits_for_flushes = match self.slow_flush_ns().is_some() {
+            true => !is_queueing || flushing_ns > window.elapsed_ns / 2,
+            false => !is_queueing && flush_bytes as f64 <= BYTES_PER_OPERATION,
+        };
+        match waits_for_flushes && flushing_ns > window.elapsed_ns / 5 {
+            true if self.unsynced.is_some() && self.slow_flush_ns().is_none() => None,
+            true => Some(Limit::Flushes),
+            false if is_bandwidth => Some(Limit::Bandwidth),
+            false => Some(Limit::Iops),
+        }
+    }
+
+    /// The time of a durable write, if that is much longer than writing as many bytes.
+    pub(super) fn slow_flush_ns(&self) -> Option<u64> {
+        let ((durable_ns, bytes), (unsynced_ns, unsynced_bytes)) =
+            self.durable.zip(self.unsynced)?;
+        let writing_ns = unsynced_ns * bytes.div_ceil(unsynced_bytes);
+        (durable_ns > PROMPT_NS.max(2 * writing_ns)).then_some(durable_ns)
+    }
+}
