@@ -12,12 +12,13 @@ use std::time::{Duration, Instant};
 use testkit::Command;
 
 /// The simulations. Each is a test in the package that `package_of` returns.
-pub(crate) const SIMULATIONS: [&str; 11] = [
+pub(crate) const SIMULATIONS: [&str; 12] = [
     "storage",
     "node",
     "groups",
     "consumers",
     "compaction",
+    "disks",
     "cluster",
     "replicated",
     "quorum",
@@ -90,7 +91,7 @@ pub(crate) fn run(only: &str, runs: u64, update: bool, budget: Option<Duration>)
 /// Scales down the number of seeds for simulations whose runs are slower.
 fn seeds_of(simulation: &str, runs: u64) -> u64 {
     match simulation {
-        "compaction" => runs.div_ceil(10),
+        "compaction" | "disks" => runs.div_ceil(10),
         rig if BROKER_SIMULATIONS.contains(&rig) => runs.div_ceil(4),
         _ => runs,
     }

@@ -7,6 +7,7 @@
 pub mod compaction_simulation;
 pub mod consumer_simulation;
 mod coordinator_host;
+pub mod disk_simulation;
 pub mod group_simulation;
 pub mod history;
 pub mod node_simulation;

@@ -21,6 +21,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::directory::data_dir::DataDir;
+use storage::write_policy::{Mode, SharedPolicy};
 use storage::{
     Delivery, FetchBounds, Journal, LeftTails, Log, LogDir, Read, Replay, StorageError, TailCache,
     replay,
@@ -108,6 +109,8 @@ struct Machine {
     has_shared_memory: bool,
     open_files: usize,
     unsynced_bytes: u64,
+    /// The write policy, if the simulation keeps changing its mode.
+    policy: Option<Arc<SharedPolicy>>,
 }
 
 fn partition(number: usize) -> TopicPartition {
@@ -152,6 +155,7 @@ pub fn run(seed: u64) -> Outcome {
         // Every other seed allows only two open files, usually fewer than there are logs.
         open_files: [2, 2000][seed as usize % 2],
         unsynced_bytes: [5_000, 1 << 30, 100_000, 1 << 30][seed as usize / 2 % 4],
+        policy: (seed % 3 == 2).then(Arc::default),
     });
     for life in 0..LIVES {
         machine.live_once(&mut random, seed.wrapping_mul(31) ^ life, life + 1 == LIVES);
@@ -273,6 +277,14 @@ struct Opened {
 }
 
 impl Life {
+    /// Chooses the write mode of the next flush, and returns whether that flush is durable.
+    fn choose_flush(&self, random: &mut Random) -> bool {
+        if let Some(policy) = &self.machine.policy {
+            policy.fix(Mode::ALL[random.below(Mode::ALL.len() as u64) as usize]);
+        }
+        !random.one_in(3)
+    }
+
     /// Starts as a broker does: replays the journals, opens every log, and then starts a new
     /// journal file.
     async fn open(&self, may_be_corrupt: bool) -> Result<Opened, StorageError> {
@@ -296,6 +308,10 @@ impl Life {
         let home = LogDir::new(path, true, &cache, Some(Rc::clone(&journal)), Arc::default());
         home.set_unclean(!dir.was_clean());
         home.keep_open(machine.open_files);
+        if let Some(policy) = &machine.policy {
+            home.share_policy(policy, 0);
+            journal.resize(machine.journal_bytes, 2 * machine.journal_bytes);
+        }
         home.set_unsynced_bytes_max(machine.unsynced_bytes);
         home.sync_names().await?;
         let mut logs = Vec::new();
@@ -507,7 +523,7 @@ impl Life {
             if random.one_in(4) {
                 continue;
             }
-            let durable = !random.one_in(3);
+            let durable = self.choose_flush(&mut random);
             match log.flush(durable).await {
                 Ok(flushed) => {
                     let mut expected = expected.borrow_mut();

@@ -20,7 +20,7 @@ UNIT = "/usr/lib/systemd/system/weir.service"
 ENABLED = "/etc/systemd/system/multi-user.target.wants/weir.service"
 AS_WEIR = "setpriv --reuid=weir --regid=weir --init-groups"
 # The README's command, with a shorter measurement.
-MAIN_JOB = "loadgen --rate 100000 --partitions 12 --duration 5s --quiet --output result"
+MAIN_JOB = "loadgen --rate 100000 --partitions 12 --warmup 5s --duration 5s --quiet --output result"
 # The highest exposure that `systemd-analyze security` may report, on its scale of 100.
 EXPOSURE_MAX = 20
 

@@ -2,6 +2,7 @@
 
 mod compaction;
 mod consumers;
+mod disks;
 mod groups;
 mod node;
 mod storage;
