@@ -45,6 +45,8 @@ pub struct Connection {
     settings: Settings,
     correlation_id: i32,
     responses_received: u64,
+    /// Set during a receive. It stays set if that timed out, which leaves the connection unusable.
+    is_receiving: bool,
     pool: ReceivePool,
     buffer: Option<ReceiveBuffer>,
     /// The time at which the connection is due for renewal, because its SASL session will expire
@@ -108,6 +110,7 @@ impl Connection {
             settings: settings.clone(),
             correlation_id: 0,
             responses_received: 0,
+            is_receiving: false,
             buffer: Some(ReceiveBuffer::new(&mut pool)),
             pool,
             renew_at: None,
@@ -393,7 +396,12 @@ impl Connection {
     /// The connection fails, or the frame is invalid.
     pub async fn receive(&mut self) -> Result<SharedBytes, ClientError> {
         let buffer = self.buffer.as_mut().expect("the receiver has not been taken");
-        receive_frame(&self.socket, buffer, &mut self.pool).await
+        if std::mem::replace(&mut self.is_receiving, true) {
+            return Err(ErrorKind::Closed.with("an earlier request on the connection timed out"));
+        }
+        let frame = receive_frame(&self.socket, buffer, &mut self.pool).await;
+        self.is_receiving = false;
+        frame
     }
 
     /// Keeps the memory of large responses for the next ones, as a consumer with a backlog needs.

@@ -78,3 +78,16 @@ fn lag_includes_records_that_were_deleted_before_the_group_read_them() {
         assert_eq!([&row["lag"], &row["deleted_unread"]], [90, 90], "{row}");
     }
 }
+
+#[test]
+fn connection_whose_response_timed_out_returns_an_error_when_it_is_used_again() {
+    let broker = crate::common::small_broker(&[]).start();
+    let used_again = runtime::Runtime::new(runtime::Io::Host).unwrap().block_on(async {
+        let settings = client::Settings::default();
+        let mut connection = client::Connection::open(&broker.address, &settings).await.unwrap();
+        let limit = std::time::Duration::from_millis(1);
+        assert!(client::within(limit, connection.receive()).await.is_none());
+        connection.receive().await
+    });
+    assert!(used_again.unwrap().is_err());
+}
