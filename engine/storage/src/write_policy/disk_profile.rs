@@ -7,6 +7,7 @@ use super::window::{PROMPT_NS, Window, Write, WriteKind};
 const BYTES_PER_OPERATION: f64 = 32_768.0;
 /// A rate is the limit if it is nearer to its peak than the other rate, by this part of the peak.
 const CLEAR_LEAD: f64 = 0.2;
+const LARGE_GROUP_BYTES: u64 = 256 * 1024;
 /// The part of a peak that remains after each window, because a disk can become slower.
 const PEAK_DECAY: f64 = 0.999;
 
@@ -35,6 +36,8 @@ pub(super) struct DiskProfile {
     unsynced: Option<(u64, u64)>,
     /// The highest bytes and operations per second.
     peaks: [f64; 2],
+    /// For the same rates, the last value and the mean relative change between windows.
+    changes: [(f64, f64); 2],
 }
 
 /// The bytes and the operations per second. A durable segment write also commits metadata.
@@ -53,6 +56,15 @@ impl DiskProfile {
     }
 
     pub(super) fn on_saturated(&mut self, window: &Window) {
+        for ((last, change), count) in
+            self.changes.iter_mut().zip([window.bytes, window.operations])
+        {
+            let rate = window.per_s(count).max(1.0);
+            if *last > 0.0 {
+                *change += ((rate - *last).abs() / rate.max(*last) - *change) / 16.0;
+            }
+            *last = rate;
+        }
         for (peak, rate) in self.peaks.iter_mut().zip(rates(window)) {
             // One window can be faster than the disk, while a burst allowance lasts.
             *peak = (*peak * PEAK_DECAY).max(peak.midpoint(rate));
@@ -80,6 +92,21 @@ impl DiskProfile {
             true => Some(Limit::Flushes),
             false if is_bandwidth => Some(Limit::Bandwidth),
             false => Some(Limit::Iops),
+        }
+    }
+
+    /// The limit that an operator should hear of, given the one that `limit_of` has found.
+    pub(super) fn reported(&self, limit: Limit, window: &Window) -> Option<Limit> {
+        let [(_, bytes), (_, operations)] = self.changes;
+        let is_queueing = window.durable_ns() > 3 * self.durable.unwrap_or_default().0;
+        let group_bytes = window.flushed_bytes() / (window.frames + window.synced_writes).max(1);
+        match limit {
+            // Group commit keeps the disk flushing under any load, but small groups can still grow.
+            Limit::Flushes => (is_queueing || group_bytes > LARGE_GROUP_BYTES).then_some(limit),
+            // The rate that the disk caps is the steadier one.
+            _ if 1.5 * operations < bytes => Some(Limit::Iops),
+            _ if 1.5 * bytes < operations => Some(Limit::Bandwidth),
+            _ => Some(limit),
         }
     }
 

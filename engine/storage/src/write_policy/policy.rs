@@ -129,6 +129,8 @@ pub(super) struct WritePolicy {
     saturated_at: f64,
     /// For each `Limit`, the part of the recent time in which it applied.
     limited: [f64; Limit::ALL.len()],
+    /// The same for the limits that are worth reporting.
+    reported: [f64; Limit::ALL.len()],
 }
 
 fn sum<'a>(windows: impl IntoIterator<Item = &'a Window>) -> Window {
@@ -140,10 +142,10 @@ fn sum<'a>(windows: impl IntoIterator<Item = &'a Window>) -> Window {
 impl WritePolicy {
     /// What has limited the disk for most of the last seconds.
     pub(super) fn limit(&self, now: Nanos) -> Option<Limit> {
-        let share = |limit: &Limit| self.limited[*limit as usize];
+        let share = |limit: &Limit| self.reported[*limit as usize];
         let most = Limit::ALL.iter().map(|one| one.0).max_by(|a, b| share(a).total_cmp(&share(b)));
         let is_current = now.since(self.last_write) < REPORT_NS;
-        most.filter(|_| is_current && self.limited.iter().sum::<f64>() > 0.6)
+        most.filter(|_| is_current && self.reported.iter().sum::<f64>() > 0.6)
     }
 
     pub(super) fn on_write(&mut self, write: &Write) {
@@ -175,8 +177,14 @@ impl WritePolicy {
         });
         let limit = limit.flatten().or((self.decision.mode == Mode::Paced).then_some(Limit::Iops));
         let kept = (-(window.elapsed_ns as f64) / REPORT_NS as f64).exp();
-        self.limited.iter_mut().for_each(|share| *share *= kept);
-        limit.into_iter().for_each(|limit| self.limited[limit as usize] += 1.0 - kept);
+        let reported = match self.decision.mode {
+            Mode::Paced => limit,
+            _ => limit.and_then(|limit| self.disk.reported(limit, &window)),
+        };
+        for (shares, limit) in [(&mut self.limited, limit), (&mut self.reported, reported)] {
+            shares.iter_mut().for_each(|share| *share *= kept);
+            limit.into_iter().for_each(|limit| shares[limit as usize] += 1.0 - kept);
+        }
         self.decision.lacks_bandwidth |= limit == Some(Limit::Bandwidth);
         self.windows += 1;
         if self.recent.len() == MEASURED_WINDOWS {

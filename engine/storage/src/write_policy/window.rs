@@ -75,6 +75,8 @@ pub(super) struct Window {
     /// The time in which at least one write was in progress.
     busy_ns: u64,
     pub(super) writes: u64,
+    /// The operations of a volume, which splits writes at 256 KiB.
+    pub(super) operations: u64,
     slow_writes: u64,
     pub(super) frames: u64,
     pub(super) synced_writes: u64,
@@ -97,6 +99,7 @@ impl Window {
             elapsed_ns: write.ended.since(since),
             busy_ns: write.ended.since(since.max(write.started)),
             writes: 1,
+            operations: write.bytes.div_ceil(256 * 1024) + is(WriteKind::Synced),
             slow_writes: u64::from(write.latency_ns() >= PROMPT_NS),
             frames: is(WriteKind::Frame),
             synced_writes: is(WriteKind::Synced),
@@ -114,6 +117,7 @@ impl Window {
         self.elapsed_ns += next.elapsed_ns;
         self.busy_ns += next.busy_ns;
         self.writes += next.writes;
+        self.operations += next.operations;
         self.slow_writes += next.slow_writes;
         self.frames += next.frames;
         self.synced_writes += next.synced_writes;
@@ -130,7 +134,7 @@ impl Window {
         count as f64 * 1e9 / self.elapsed_ns.max(1) as f64
     }
 
-    fn flushed_bytes(&self) -> u64 {
+    pub(super) fn flushed_bytes(&self) -> u64 {
         self.flushed.iter().sum::<u64>().max(1)
     }
 

@@ -48,6 +48,8 @@ fn policy_names_the_limit_of_a_saturated_disk_and_none_of_a_lightly_loaded_one()
             Some(Limit::Iops),
         ),
         (GP3, Load { bytes_per_s: 20e6, ..README }, 80, None),
+        (SSD, Load { bytes_per_s: 1e6, batches: 2, ..KEYED }, 4, None),
+        (Speed { iops: 100, bytes_per_s: 1 << 30, ..GP3 }, overload, 150, Some(Limit::Iops)),
     ] {
         assert_eq!(on(speed, load, Broker::default(), mib).limit, limit, "{speed:?} {load:?}");
     }
