@@ -11,7 +11,7 @@ use std::rc::{Rc, Weak};
 
 /// A file has this much room for each active log, because each file costs each log an fsync.
 const BYTES_PER_LOG: u64 = 320 * 1024;
-/// A file grows only by this fraction of the volume's free space.
+/// A file grows to at most this fraction of the volume's free space.
 const FREE_SPACE_DIVISOR: u64 = 16;
 
 impl Journal {
@@ -51,12 +51,14 @@ impl Journal {
         let needed = (4 * snapshot).next_multiple_of(DISK_BLOCK_BYTES) as u64;
         let least = self.files.wanted_bytes().max(needed.min(self.files.largest_bytes()));
         let room_for = |logs: usize| (logs as u64 * BYTES_PER_LOG).min(self.files.bytes_max.get());
-        let kept = Some(self.files.bytes_of(sequence));
-        let kept = kept.filter(|bytes| *bytes <= room_for(2 * state.logs.len()));
-        let mut bytes = least.max(kept.unwrap_or(0));
-        if room_for(active) > bytes {
+        let own = self.files.bytes_of(sequence);
+        let mut bytes = least;
+        if own.max(room_for(active)) > least {
             let free = fs::space(&self.data_dir).map_or(0, |(_, free)| free.max(0) as u64);
-            bytes = room_for(active).min(bytes + free / FREE_SPACE_DIVISOR);
+            // A volume that is filling up gets the space back.
+            let is_kept = own <= room_for(2 * state.logs.len()).min(free / 4);
+            let grown = room_for(active).min(free / FREE_SPACE_DIVISOR);
+            bytes = least.max(grown).max(if is_kept { own } else { 0 });
         }
         bytes - bytes % DISK_BLOCK_BYTES as u64
     }

@@ -97,6 +97,20 @@ fn grown_journal_loses_nothing_in_a_power_cut_and_recovers_in_little_memory() {
 }
 
 #[test]
+fn journal_does_not_grow_on_a_volume_with_little_free_space() {
+    let disk = Disk::default();
+    disk.set_capacity(Some(18 * FILE_BYTES));
+    simulate(&disk, async {
+        let (_manager, logs, _) = start(&TailCache::new(32 << 20)).await;
+        for log in logs.iter().cycle().take(8 * LOGS) {
+            append(log);
+            log.flush(true).await.unwrap();
+        }
+    });
+    assert_eq!(disk.files().into_iter().map(|(_, bytes)| bytes).max(), Some(FILE_BYTES));
+}
+
+#[test]
 fn restarted_journal_knows_which_of_its_space_was_never_written() {
     simulate(&Disk::default(), async {
         let _running = start(&TailCache::new(0)).await;
