@@ -22,7 +22,7 @@ const JOURNAL_SHARE: u64 = 10;
 const JOURNAL_BYTES_MAX: u64 = 1 << 30;
 const TAIL_CACHE_BYTES_MAX: usize = 512 * MIB;
 /// The most memory for journaled appends during the recovery of one log directory.
-const RECOVERY_BYTES: usize = 160 * MIB;
+const RECOVERY_BYTES: usize = 64 * MIB;
 /// A journal is three files of whole blocks.
 const JOURNAL_UNIT_BYTES: u64 = 3 * 4096;
 /// The smallest useful journal size per shard. A smaller journal would change files so often that
@@ -159,7 +159,7 @@ fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) ->
     config.receive_chunk_bytes =
         config.receive_chunk_bytes.min((spare / 1024).max(64 * KIB).next_multiple_of(64 * KIB));
     config.spare_buffers = config.spare_buffers.min(share(64 * shards) / MIB);
-    config.journal_read_bytes_max = (spare / 4).min(RECOVERY_BYTES * config.data_dirs.len());
+    config.journal_read_bytes_max = (spare / 8).min(RECOVERY_BYTES * config.data_dirs.len());
     // A sustained load fills the cache, so beyond the limit the kernel would kill the broker.
     let most = (limit / 2 / shards / MIB).max(1) * MIB;
     if config.tail_cache_bytes > most {

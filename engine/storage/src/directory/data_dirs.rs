@@ -132,7 +132,7 @@ pub async fn find_within(
     node_id: BrokerId,
     journal_bytes_max: usize,
 ) -> Result<Found, StorageError> {
-    let bytes_max = journal_bytes_max / 2 / paths.len().max(1);
+    let bytes_max = journal_bytes_max / paths.len().max(1);
     let (opened, mut failed) = DataDir::open_all(paths, node_id).await?;
     let mut dirs: Vec<FoundDir> = Vec::new();
     let mut listed: Vec<Vec<TopicPartition>> = Vec::new();

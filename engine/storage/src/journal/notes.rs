@@ -72,6 +72,12 @@ fn intact_batches(entry: &Entry, bytes: &SharedBytes) -> Vec<JournaledAppend> {
 }
 
 impl PartitionNotes {
+    /// Releases the memory of the appends, which must then be read again.
+    pub(super) fn defer(&mut self) {
+        (self.is_deferred, self.missed_below) = (true, Some(self.durable()));
+        self.appends = Vec::new();
+    }
+
     /// Whether the log is known to be whole, although no journal says where it ends.
     pub(crate) fn is_closed_without_journal(&self) -> bool {
         self.was_closed && self.synced.is_none() && self.appends.is_empty()
@@ -219,6 +225,16 @@ impl Collector {
         Self { bytes_max, ..Self::default() }
     }
 
+    /// The result of a first pass, which outlives all later ones. If those are needed, it leaves
+    /// them all the memory.
+    pub(super) fn into_first_pass(mut self) -> BTreeMap<TopicPartition, PartitionNotes> {
+        if self.partitions.values().any(|notes| notes.is_deferred) {
+            let loaded = self.partitions.values_mut().filter(|notes| !notes.appends.is_empty());
+            loaded.for_each(PartitionNotes::defer);
+        }
+        self.partitions
+    }
+
     /// Applies one entry, and copies the bytes that recovery needs. `bytes` is an error if they are
     /// corrupt.
     pub(super) fn on_entry(
@@ -238,8 +254,8 @@ impl Collector {
             notes.appends.retain(|append| append.end > synced);
             *held = notes.appends.iter().map(memory_of).sum();
         } else if notes.is_deferred || others > 0 && self.held_bytes >= self.bytes_max {
-            (notes.is_deferred, notes.missed_below) = (true, Some(notes.durable()));
-            (notes.appends, *held) = (Vec::new(), 0);
+            notes.defer();
+            *held = 0;
         } else {
             for append in &mut notes.appends[known..] {
                 let len = append.bytes.len();

@@ -67,6 +67,8 @@ impl Replay {
         wanted: &BTreeSet<TopicPartition>,
         share_of: usize,
     ) -> Result<Self, StorageError> {
+        // The allocator keeps the memory of the last pass, which may have run on another thread.
+        runtime::process::trim_heap();
         let deferred = self.partitions.values().filter(|notes| notes.is_deferred).count();
         let mut found = Collector::new(self.bytes_max / deferred.max(share_of) * share_of);
         for (files, _) in self.journals.iter().filter(|(_, seen)| !seen.is_disjoint(wanted)) {
@@ -200,7 +202,7 @@ pub async fn replay_within(
         let path = dir.join(format!("{}.{}", known.shard, known.sequence % JOURNAL_FILES));
         replay.lost.get_or_insert(missing(&path));
     }
-    let Collector { partitions, appends, .. } = collector;
+    let (appends, partitions) = (collector.appends, collector.into_first_pass());
     Ok(Replay { partitions, appends, journals: Arc::new(journals), bytes_max, ..replay })
 }
 
