@@ -31,6 +31,7 @@ def shape(report):
     report = re.sub(r"\nreport: .*\n", "", report).replace(" record (", " records (")
     report = re.sub(r"(?ms)^verdict: .*?(?=^throughput)", "verdict: V\n", report)
     report = re.sub(r"trend \w+", "trend T", report)
+    report = re.sub(r"(?m)^warm-up: .*\n", "", report)
     return re.sub(r"[<>]=[\d,.]+|(?<![\w.])\d[\d,.]*|(?<= )-(?=\s)", " N ", report)
 
 
