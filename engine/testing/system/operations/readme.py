@@ -31,7 +31,6 @@ def shape(report):
     report = re.sub(r"\nreport: .*\n", "", report).replace(" record (", " records (")
     report = re.sub(r"(?ms)^verdict: .*?(?=^throughput)", "verdict: V\n", report)
     report = re.sub(r"trend \w+", "trend T", report)
-    report = re.sub(r"(?m)^warm-up: .*\n", "", report)
     return re.sub(r"[<>]=[\d,.]+|(?<![\w.])\d[\d,.]*|(?<= )-(?=\s)", " N ", report)
 
 
@@ -43,6 +42,8 @@ def run_main_job(command, shown):
     assert done.returncode in (0, EXIT_INVALID_RUN), done.stdout + done.stderr
     assert shown, "the README does not show the output of its main job"
     expected, printed = shape(shown), shape(done.stdout)
+    if "warm-up:" not in shown:
+        expected += shape("warm-up: 0 s\n")
     end = printed.splitlines(keepends=True)[-len(expected.splitlines()) :]
     Block("sh", f"{command}\n", expected).check("".join(end))
 
