@@ -16,3 +16,4 @@ mod reader;
 pub mod replay;
 mod rotation;
 pub mod scan;
+mod writer;

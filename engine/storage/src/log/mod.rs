@@ -30,6 +30,7 @@ pub(crate) mod scanner;
 pub mod scrub;
 pub(crate) mod segment;
 pub(crate) mod segment_files;
+mod segment_write;
 mod side_file_io;
 pub mod side_files;
 pub(crate) mod source;
