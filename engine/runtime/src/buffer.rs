@@ -207,7 +207,7 @@ const PAST_CACHE_BYTES_MIN: usize = 8 * 1024;
 unsafe fn copy_past_cache(from: *const u8, to: *mut u8, len: usize) {
     #[cfg(target_arch = "x86_64")]
     if len >= PAST_CACHE_BYTES_MIN {
-        use std::arch::x86_64::{__m128i, _mm_loadu_si128, _mm_sfence, _mm_stream_si128};
+        use std::arch::x86_64::{__m128i, _mm_sfence, _mm_stream_si128};
         const LINE: usize = 64;
         // SAFETY: the caller guarantees two valid, disjoint ranges of `len` bytes. They are split
         // into a head that aligns the target (shorter than a line, and so than `len`), whole cache
@@ -219,12 +219,12 @@ unsafe fn copy_past_cache(from: *const u8, to: *mut u8, len: usize) {
             std::ptr::copy_nonoverlapping(from, to, head);
             let (mut from, mut to, mut left) = (from.add(head), to.add(head), len - head);
             while left >= LINE {
-                let source: *const __m128i = from.cast();
-                let target: *mut __m128i = to.cast();
-                let line = [0, 1, 2, 3].map(|part| _mm_loadu_si128(source.add(part)));
-                for (part, bytes) in line.into_iter().enumerate() {
-                    _mm_stream_si128(target.add(part), bytes);
-                }
+                // A loop over the four parts would make debug builds five times slower.
+                let (line, target) = (from.cast::<[__m128i; 4]>().read_unaligned(), to.cast());
+                _mm_stream_si128(target, line[0]);
+                _mm_stream_si128(target.add(1), line[1]);
+                _mm_stream_si128(target.add(2), line[2]);
+                _mm_stream_si128(target.add(3), line[3]);
                 (from, to, left) = (from.add(LINE), to.add(LINE), left - LINE);
             }
             std::ptr::copy_nonoverlapping(from, to, left);
