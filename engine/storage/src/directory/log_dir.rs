@@ -148,8 +148,6 @@ pub struct LogDir {
     pub(crate) writing: Rc<()>,
     /// The same for the flushes that fsync their segment.
     pub(crate) syncing: Rc<()>,
-    /// The number of logs whose write-behind task is writing.
-    pub(crate) writes_behind: Cell<usize>,
     /// Set when recovery of a log leaves data that may not be durable. `sync_recovered` clears it.
     pub(crate) needs_sync: Cell<bool>,
     /// Whether the last shutdown was unclean.
@@ -221,7 +219,6 @@ impl LogDir {
             pacer: Pacer::default(),
             writing: Rc::default(),
             syncing: Rc::default(),
-            writes_behind: Cell::new(0),
             needs_sync: Cell::new(false),
             was_unclean: Cell::new(false),
             upgrade: RefCell::default(),

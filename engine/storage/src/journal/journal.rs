@@ -12,6 +12,7 @@ use crate::journal::files::JournalFiles;
 use crate::journal::frame::{
     ENTRY_BYTES, Entry, EntryKind, FRAME_BYTES_MAX, LogPosition, frame_bytes,
 };
+use crate::journal::group::Group;
 use crate::journal::known::{Carried, JOURNAL_FILES, JournalStart, KnownJournal, journal_path};
 use crate::write_policy::PolicyLink;
 use model::limits::DISK_BLOCK_BYTES;
@@ -58,9 +59,7 @@ pub struct Journal {
     pub(super) frame_bytes_max: Cell<usize>,
     pub(super) me: Weak<Self>,
     pub(super) work: Notify,
-    /// Counts the start and the end of each group commit, so it is odd during one.
-    pub(super) commits: Cell<u64>,
-    pub(super) committed: Notify,
+    pub(super) group: Group,
     pub(super) is_running: Cell<bool>,
     /// The number of callers of `hold_snapshots` that currently keep the journal from switching to
     /// its next file.
@@ -124,6 +123,10 @@ pub(super) struct JournalState {
 }
 
 impl JournalState {
+    pub(super) fn needs_frame(&self) -> bool {
+        !self.queued.is_empty() || self.previous_cleaned
+    }
+
     pub(super) fn queued_bytes(&self) -> u64 {
         self.queued.iter().map(|(entry, _)| u64::from(entry.len)).sum()
     }
@@ -171,8 +174,7 @@ impl Journal {
             frame_bytes_max: Cell::new(0),
             me: Weak::clone(me),
             work: Notify::default(),
-            commits: Cell::new(0),
-            committed: Notify::default(),
+            group: Group::default(),
             is_running: Cell::new(false),
             holds: Cell::new(0),
             files: JournalFiles::new(data_dir, shard, file_bytes, direct, start.written),
@@ -484,12 +486,6 @@ impl Journal {
         assert!(current.position > 0, "a snapshot has at least its mark");
         current.snapshot_end = current.position;
         Ok(())
-    }
-
-    /// Waits until the frame that is being written, if any, is complete.
-    pub(crate) async fn until_committed(&self) {
-        let idle = self.commits.get().next_multiple_of(2);
-        self.committed.until(|| (self.commits.get() >= idle).then_some(())).await;
     }
 
     /// Submits an entry with its bytes and their checksum. Resolves when they are durable, or when

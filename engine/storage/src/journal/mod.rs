@@ -7,6 +7,7 @@
 mod checkpoint;
 mod files;
 pub mod frame;
+mod group;
 // The module has the name of its main type.
 #[allow(clippy::module_inception)]
 pub mod journal;

@@ -27,8 +27,8 @@ impl Journal {
         loop {
             let lazy = {
                 let state = self.state.borrow();
-                let needs_frame = !state.newly_synced.is_empty() || state.unconfirmed;
-                (needs_frame && state.failed.is_none() && state.is_started)
+                let has_notes = !state.newly_synced.is_empty() || state.unconfirmed;
+                (has_notes && state.failed.is_none() && state.is_started)
                     .then(|| state.last_frame_at + IDLE_FRAME_DELAY)
             };
             let work = self.work.until(|| {
@@ -37,24 +37,18 @@ impl Journal {
                     && state.failed.is_none()
                     && state.is_started
                     && !state.newly_synced.is_empty();
-                let wakes = notes || state.previous_cleaned || !state.queued.is_empty();
+                let wakes = notes || state.needs_frame() || self.group.has_members.get();
                 (wakes || state.is_rotation_due || state.closing).then_some(())
             });
             let due = timer::before(lazy, work).await.is_none();
-            let (gathered, closing) = {
-                let state = self.state.borrow();
-                (!state.queued.is_empty() || state.previous_cleaned, state.closing)
-            };
-            if gathered || due && !closing {
-                if let Some(at) = self.policy.next_frame_at() {
-                    timer::sleep_until(at).await;
+            let closing = self.state.borrow().closing;
+            let needs_frame = || self.state.borrow().needs_frame() || due && !closing;
+            if needs_frame() || self.group.has_members.get() {
+                self.close_group().await;
+                // The members may have written to their segments instead.
+                if needs_frame() {
+                    self.commit().await;
                 }
-                // Yield, so that all tasks that are ready in this turn join the same frame.
-                runtime::yield_now().await;
-                self.commits.set(self.commits.get() + 1);
-                self.commit().await;
-                self.commits.set(self.commits.get() + 1);
-                self.committed.notify();
             } else if closing {
                 self.is_running.set(false);
                 self.work.notify();
@@ -101,6 +95,7 @@ impl Journal {
             self.checkpoint.end();
         }
         let data = self.take_group();
+        self.policy.on_group_taken();
         self.state.borrow_mut().last_frame_at = clock::now();
         let is_empty = self.state.borrow().entries.is_empty() && !self.state.borrow().unconfirmed;
         if is_empty {

@@ -43,9 +43,18 @@ impl Log {
         let _flushing = durable.then(|| home.pacer().flushing());
         let _writing = (!durable).then(|| Rc::clone(&home.writing));
         // One of many logs rarely gets a second append within a frame.
-        if home.policy.next_frame_at().is_some() && home.cache.holders() < MANY_LOGS {
-            self.join_group(&home, durable).await;
-            if !durable && self.writes_behind.get() && self.unsynced_records() == 0 {
+        if home.policy.holds_groups()
+            && home.cache.holders() < MANY_LOGS
+            && let Some(journal) = &home.journal
+        {
+            // The disk is idle while the group is open, so the write-behind starts now.
+            if let Some(log) = self.weak().upgrade().filter(|_| self.state.borrow().lags()) {
+                log.write_behind();
+                runtime::yield_now().await;
+            }
+            if durable {
+                journal.until_group_closes().await;
+            } else if self.writes_behind.get() && self.unsynced_records() == 0 {
                 // This flush was due only for the write-behind. Later appends join the group.
                 self.begin_flush().await;
                 return self.end_flush(Ok(())).map(|()| self.flushed());

@@ -629,6 +629,7 @@ impl Log {
         state.log_end = base.plus(i64::from(batch.last_offset_delta()) + 1);
         assert!(active.base <= base, "a batch lies in its segment");
         assert!(state.written.offset <= base, "nothing is written before it is appended");
+        self.home.borrow().policy.on_appended(bytes.len());
         if !self.holds_slabs.replace(true) {
             self.home().cache.on_holder(true);
         }

@@ -9,7 +9,6 @@ pub(crate) mod compact;
 mod compacted_offsets;
 mod extents;
 pub(crate) mod flush;
-mod group_commit;
 pub mod handover;
 pub mod index;
 pub(crate) mod key_map;

@@ -200,10 +200,8 @@ impl Log {
         }
         runtime::spawn(async move {
             self.begin_flush().await;
-            let (home, safe) = (self.home(), self.state.borrow().safe());
-            home.writes_behind.update(|count| count + 1);
+            let safe = self.state.borrow().safe();
             let result = if self.is_offline() { Ok(()) } else { self.write_up_to(safe).await };
-            home.writes_behind.update(|count| count - 1);
             // A failure is reported by the directory's health, or by the log's next flush.
             let _ = self.end_flush(result);
             self.writes_behind.set(false);
@@ -219,6 +217,7 @@ impl Log {
         }
         assert_eq!(from.segment, to.segment, "safe bytes belong to the segment being written");
         assert!(from.position < to.position, "records take bytes");
+        let _writing = Rc::clone(&self.home().policy.writes_behind);
         let file = self.file_for_writing(from.segment).await?;
         self.make_room(from.segment, &file, to.position).await?;
         self.write_range(from.segment, &file, from.position, to.position, to.offset, false).await

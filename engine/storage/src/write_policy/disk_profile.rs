@@ -28,7 +28,7 @@ impl Limit {
         [(Self::Bandwidth, "bandwidth"), (Self::Iops, "iops"), (Self::Flushes, "flushes")];
 }
 
-/// The lowest latencies and the highest rates since the disk was last idle.
+/// The lowest latencies and the highest rates since the disk was last idle, or became slower.
 #[derive(Debug, Default)]
 pub(super) struct DiskProfile {
     /// The latency and the size of the fastest durable write, and of the fastest other one.
@@ -71,6 +71,11 @@ impl DiskProfile {
         }
     }
 
+    /// Whether durable writes took much longer than on an idle disk.
+    pub(super) fn is_queueing(&self, window: &Window) -> bool {
+        window.durable_ns() > self.durable.unwrap_or_default().0 * 5 / 2
+    }
+
     /// What limited the disk during a window in which it was saturated. Nothing did if its writes
     /// only took their usual latency.
     pub(super) fn limit_of(&self, window: &Window) -> Option<Limit> {
@@ -81,7 +86,7 @@ impl DiskProfile {
             false => bytes >= operations * BYTES_PER_OPERATION,
         };
         let (flush_ns, flush_bytes) = self.durable.unwrap_or_default();
-        let is_queueing = window.durable_ns() > flush_ns * 5 / 2;
+        let is_queueing = self.is_queueing(window);
         let flushing_ns = (window.frames + window.synced_writes) * flush_ns;
         let waits_for_flushes = match self.slow_flush_ns().is_some() {
             true => !is_queueing || flushing_ns > window.elapsed_ns / 2,

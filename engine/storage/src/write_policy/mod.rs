@@ -3,6 +3,7 @@
 //! In: the size and latency of completed writes. Out: which flushes use the journal, how often the
 //! journals write, and what limits the disk. Never: I/O, or a decision that durability depends on.
 
+mod defeat;
 mod disk_profile;
 mod policy;
 mod shared;

@@ -5,6 +5,7 @@
 //! less latency. A mode that has lost waits in proportion to its loss, or until the load or the disk
 //! changes, so trials take a small part of the time.
 
+use super::defeat::{Defeat, RETRY_WINDOWS};
 use super::disk_profile::{DiskProfile, Limit};
 use super::window::{FlushSize, Window, Write};
 use runtime::clock::Nanos;
@@ -19,14 +20,12 @@ const IDLE_NS: u64 = 1_000_000_000;
 const REPORT_NS: u64 = 2_000_000_000;
 /// The windows that measure a mode, before a trial and during it.
 const MEASURED_WINDOWS: usize = 8;
+/// Even slowness for this time starts a trial without a full measurement.
+const URGENT_NS: u64 = 200_000_000;
 /// A trial needs this part of the records to change their path.
 const MOVED_SHARE_MIN: f64 = 0.1;
 /// Throughputs that differ by less than this factor count as equal.
 const EQUAL: f64 = 1.04;
-/// The least and the most windows before a mode is tried again.
-const RETRY_WINDOWS: (u64, u64) = (32, 1_500);
-/// A change counts once it has lasted for this many windows, so that no measurement straddles it.
-const CHANGE_WINDOWS: u64 = 14;
 /// Paced journals take this fraction of the operations that saturate the disk.
 const PACED_DIVISOR: u64 = 6;
 const TICK_NS_MAX: u64 = 200_000_000;
@@ -73,42 +72,14 @@ pub(super) struct Decision {
 }
 
 /// The mode before a trial, and its measurement.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Trial {
     before: Mode,
     baseline: Window,
     /// Unset during the first window, which completes the writes of the mode before.
     is_settled: bool,
-    /// Set while the trial waits for a new journal to be written through.
-    is_warming: bool,
-}
-
-/// The last trial that a mode has lost.
-#[derive(Clone, Copy, Debug)]
-struct Defeat {
-    /// The number of the window from which the mode is tried again even without a change.
-    retry_at: u64,
-    /// The number of trials that the mode has lost in quick succession before this one.
-    count: u32,
-    throughput: f64,
-    winner: Window,
-    /// The number of consecutive windows in which the load or the disk has differed from the trial's.
-    changed_windows: u64,
-}
-
-impl Defeat {
-    fn on_window(&mut self, recent: &Window) {
-        let change = recent.throughput() / self.winner.throughput();
-        let has_changed = !(0.7..1.3).contains(&change)
-            || recent.throughput() < 0.9 * self.throughput
-            || !(0.25..2.0).contains(&(recent.latency_ns() / self.winner.latency_ns()));
-        self.changed_windows = if has_changed { self.changed_windows + 1 } else { 0 };
-    }
-
-    fn is_outdated(&self, windows: u64) -> bool {
-        windows >= self.retry_at
-            || self.changed_windows >= CHANGE_WINDOWS + 4 * u64::from(self.count)
-    }
+    /// Set once the trial has waited for a new journal to be written through.
+    has_warmed: bool,
 }
 
 /// The write policy of one log directory.
@@ -123,6 +94,10 @@ pub(super) struct WritePolicy {
     windows: u64,
     /// The last windows of the current mode.
     recent: VecDeque<Window>,
+    /// The first full measurement of the current mode on a saturated disk.
+    reference: Option<Window>,
+    /// The measurement of the current mode with the most bytes in flight.
+    fullest: Window,
     trial: Option<Trial>,
     defeats: [Option<Defeat>; Mode::ALL.len()],
     /// The throughput at which the disk was last saturated.
@@ -164,7 +139,8 @@ impl WritePolicy {
             self.trial.as_ref().map_or(f64::MAX, |trial| 2.0 * trial.baseline.latency_ns());
         let length_ns =
             WINDOW_LATENCIES * self.window.latency_ns().min(most_ns).max(tick_ns as f64);
-        if self.window.elapsed_ns >= (length_ns as u64).clamp(WINDOW_NS_MIN, REPORT_NS) {
+        let least_ns = if self.window.latency_ns() > 0.0 { WINDOW_NS_MIN } else { REPORT_NS };
+        if self.window.elapsed_ns >= (length_ns as u64).clamp(least_ns, REPORT_NS) {
             let window = std::mem::take(&mut self.window);
             self.on_window(window);
         }
@@ -193,40 +169,79 @@ impl WritePolicy {
         self.recent.push_back(window);
         let recent = sum(&self.recent);
         match self.trial.take() {
-            Some(trial) => self.judge(trial, recent),
+            Some(trial) => self.judge(trial, window, recent),
             None if self.is_fixed => {}
-            None => self.consider_trial(window, recent),
+            None => {
+                self.detect_changes(recent);
+                self.consider_trial(window, recent);
+            }
+        }
+    }
+
+    fn detect_changes(&mut self, recent: Window) {
+        // Producers that have caught up with a backlog send less than they did meanwhile, and have
+        // less in flight. A slower disk would lower only the throughput.
+        let in_flight = |one: &Window| one.throughput() * one.latency_ns();
+        if self.recent.len() >= MEASURED_WINDOWS / 2
+            && in_flight(&recent) > in_flight(&self.fullest)
+        {
+            self.fullest = recent;
+        }
+        let has_caught_up = recent.throughput() < 0.94 * self.fullest.throughput()
+            && in_flight(&recent) < 0.9 * in_flight(&self.fullest);
+        let is_overloaded = recent.is_saturated() && !has_caught_up;
+        for defeat in self.defeats.iter_mut().flatten() {
+            defeat.on_window(&recent, is_overloaded);
+        }
+        if self.recent.len() < MEASURED_WINDOWS || !recent.is_saturated() {
+            return;
+        }
+        let before = *self.reference.get_or_insert(recent);
+        let is_slower = |one: &Window| {
+            one.throughput() < 0.7 * before.throughput()
+                && one.latency_ns() > 1.4 * before.latency_ns()
+        };
+        if self.recent.iter().all(is_slower) {
+            (self.disk, self.limited, self.reference) = Default::default();
         }
     }
 
     fn consider_trial(&mut self, window: Window, recent: Window) {
-        self.defeats.iter_mut().flatten().for_each(|defeat| defeat.on_window(&recent));
-        // Even slowness shows after two windows. A stall could be over, so it must recur.
+        // A disk that keeps up has slow spells too, so saturation must last or recur.
         let is_slow = |one: &&Window| one.is_saturated() && one.is_evenly_slow();
         let slow = self.recent.iter().rev().take_while(is_slow).count();
         let is_measured = self.recent.len() == MEASURED_WINDOWS;
         let stalled = self.recent.iter().filter(|one| one.is_saturated()).count();
-        let is_saturated = slow >= 2 || stalled > MEASURED_WINDOWS / 2;
         let baseline = if slow >= 2 { sum(self.recent.iter().rev().take(slow)) } else { recent };
+        let is_urgent = slow >= 2 && baseline.elapsed_ns >= URGENT_NS;
+        let is_saturated = is_urgent || stalled >= MEASURED_WINDOWS * 3 / 4;
         if window.is_saturated() {
             self.saturated_at = baseline.throughput();
         }
         if is_measured && stalled == 0 && recent.throughput() < self.saturated_at / 2.0 {
-            (self.decision, self.defeats, self.saturated_at) = Default::default();
+            self.reference = None;
+            (self.decision, self.defeats, self.saturated_at, self.fullest) = Default::default();
         }
+        if window.throughput() > 1.25 * baseline.throughput() {
+            // The baseline may straddle a change.
+            return;
+        }
+        let is_always = |is: fn(&Window) -> bool| is_measured && self.recent.iter().all(is);
         let is_due = |mode: &Mode| {
             let is_needed = match mode {
                 Mode::Balanced => is_saturated || is_measured,
-                Mode::Journal => {
-                    is_saturated || is_measured && self.recent.iter().all(Window::is_busy)
+                Mode::Journal => is_saturated || is_always(Window::is_busy),
+                Mode::Segment => {
+                    is_saturated
+                        || is_always(Window::is_never_idle) && self.disk.is_queueing(&recent)
                 }
-                Mode::Segment => is_saturated,
                 Mode::Paced => slow == MEASURED_WINDOWS,
             };
             is_needed
                 && self.could_gain(*mode, &baseline)
-                && self.defeats[*mode as usize]
-                    .is_none_or(|defeat| defeat.is_outdated(self.windows))
+                && self.defeats[*mode as usize].is_none_or(|defeat| {
+                    self.windows >= defeat.retry_at || *mode != Mode::Paced && defeat.is_outdated()
+                })
         };
         if let Some(mode) = Mode::ALL.into_iter().find(is_due) {
             if mode == Mode::Paced {
@@ -238,7 +253,7 @@ impl WritePolicy {
                 before: self.decision.mode,
                 baseline,
                 is_settled: false,
-                is_warming: false,
+                has_warmed: false,
             });
             self.decision.mode = mode;
             self.recent.clear();
@@ -254,7 +269,8 @@ impl WritePolicy {
         let lacks_bytes =
             self.limited[Limit::Bandwidth as usize] > self.limited[Limit::Flushes as usize];
         let may_leave = self.decision.slow_flush_ns.is_none()
-            || lacks_bytes && self.recent.len() == MEASURED_WINDOWS
+            || lacks_bytes && self.recent.len() == MEASURED_WINDOWS && !load.is_cold()
+            || self.defeats[mode as usize].is_some_and(|defeat| defeat.loss() < 0.25)
             || self.windows >= RETRY_WINDOWS.1;
         match (self.decision.mode, mode) {
             (current, _) if current == mode => false,
@@ -272,21 +288,24 @@ impl WritePolicy {
     }
 
     /// Continues a trial, or ends it. A clearly worse mode loses early.
-    fn judge(&mut self, trial: Trial, tried: Window) {
-        let (Trial { before, baseline, is_settled, is_warming }, mode) =
-            (trial, self.decision.mode);
+    fn judge(&mut self, trial: Trial, last: Window, tried: Window) {
+        let (Trial { before, baseline, .. }, mode) = (trial, self.decision.mode);
+        // New journal space is slower. If the disk has bandwidth to spare, the trial outlasts it.
+        let spare = if mode == Mode::Journal && baseline.is_never_idle() { 1.45 } else { 1.8 };
+        if last.is_cold() && tried.bandwidth() > spare * baseline.bandwidth() {
+            self.trial = Some(Trial { is_settled: false, has_warmed: true, ..trial });
+            return;
+        }
         let gains = [Window::throughput, Window::sustained_throughput];
         let [gain, sustained] = gains.map(|of| of(&tried) / of(&baseline));
-        let wrote_more = tried.per_s(tried.bytes) > 1.15 * baseline.per_s(baseline.bytes);
-        // New journal space is slower. If the disk has bandwidth to spare, the trial outlasts it.
-        let is_warming = mode == Mode::Journal && tried.is_cold() && (is_warming || wrote_more);
-        let is_settled = is_settled && !is_warming;
         let delay = tried.latency_ns() / baseline.latency_ns();
-        let doubt = if is_settled { 0.3 / self.recent.len() as f64 } else { 0.6 };
-        let is_hopeless = gain.max(sustained) < 1.0 - doubt;
-        if !is_hopeless && self.recent.len() < MEASURED_WINDOWS {
-            self.recent.retain(|_| is_settled);
-            self.trial = Some(Trial { before, baseline, is_settled: true, is_warming });
+        let doubt = if trial.is_settled { 0.3 / self.recent.len() as f64 } else { 0.6 };
+        // A journal becomes warm just when a checkpoint starts, which is no typical moment.
+        let is_hopeless =
+            gain.max(sustained) < 1.0 - doubt && (!trial.has_warmed || last.is_cold());
+        if !is_hopeless && (self.recent.len() < MEASURED_WINDOWS || !trial.is_settled) {
+            self.recent.retain(|_| trial.is_settled);
+            self.trial = Some(Trial { is_settled: true, ..trial });
             return;
         }
         let wins_a_tie = match (before, mode) {
@@ -301,28 +320,19 @@ impl WritePolicy {
             journaled.is_saturated() && self.disk.limit_of(journaled) == Some(Limit::Bandwidth);
         let gain =
             if lacks_bytes && [before, mode].contains(&Mode::Segment) { sustained } else { gain };
-        if !is_hopeless && gain > if wins_a_tie { 1.0 / EQUAL } else { EQUAL } {
-            // If the disk wrote more than before, it or the load may have changed during the trial.
-            self.on_defeat(before, baseline, tried, !wrote_more || mode == Mode::Paced);
-        } else {
+        let has_won = !is_hopeless && gain > if wins_a_tie { 1.0 / EQUAL } else { EQUAL };
+        let (defeated, loser, winner) =
+            if has_won { (before, baseline, tried) } else { (mode, tried, baseline) };
+        let slot = &mut self.defeats[defeated as usize];
+        let defeat = slot.insert(Defeat::new(*slot, self.windows, loser, winner));
+        if !has_won {
             self.decision.mode = before;
-            self.on_defeat(mode, tried, baseline, true);
-            self.recent.clear();
+            return self.recent.clear();
         }
-    }
-
-    fn on_defeat(&mut self, mode: Mode, loser: Window, winner: Window, is_explained: bool) {
-        let (least, most) = RETRY_WINDOWS;
-        let last = self.defeats[mode as usize].filter(|last| self.windows < last.retry_at + most);
-        let count = last.map_or(0, |last| (last.count + 1).min(6));
-        let loss = (1.0 - loser.throughput() / winner.throughput())
-            .max((1.0 - winner.latency_ns() / loser.latency_ns()) / 2.0);
-        // A mode that was measured during stalls may have lost by chance.
-        let is_certain = is_explained && loser.is_evenly_slow();
-        let by_loss = if is_certain { 4.0 * loss * loss.abs() * most as f64 } else { 0.0 };
-        let retry_at = self.windows + (by_loss as u64).max(least << (2 * count)).min(most);
-        let (throughput, changed_windows) = (loser.throughput(), 0);
-        self.defeats[mode as usize] =
-            Some(Defeat { retry_at, count, throughput, winner, changed_windows });
+        (self.reference, self.fullest) = Default::default();
+        if tried.bandwidth() > 1.15 * baseline.bandwidth() && mode != Mode::Paced {
+            // The disk or the load may have changed during the trial.
+            defeat.doubt(self.windows);
+        }
     }
 }

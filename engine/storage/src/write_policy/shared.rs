@@ -6,12 +6,17 @@ use super::policy::{Decision, Mode, WritePolicy};
 use super::window::{FlushSize, PROMPT_NS, Write, WriteKind};
 use runtime::clock::{self, Nanos};
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// A shard reports fast writes in batches of at most this number.
 const REPORTED_WRITES: usize = 32;
 /// A large group stays open for this fraction of a slow flush.
 const LINGER_DIVISOR: u64 = 8;
+const LARGE_FRAME_BYTES: u64 = 128 * 1024;
+/// The most lingers for which a group waits to reach its usual size, and for the write-behind.
+const SMALL_GROUP_LINGERS: u64 = 6;
+const WRITE_BEHIND_LINGERS: u64 = 32;
 const BACKLOG_FRAMES: u8 = 100;
 /// New journal space is zeroed in steps of at least this size.
 const ZEROED_BYTES: u64 = 1024 * 1024;
@@ -46,12 +51,19 @@ pub(crate) struct PolicyLink {
     unreported: RefCell<Vec<Write>>,
     reported_at: Cell<Nanos>,
     flushed: Cell<[u64; 4]>,
+    flushes: Cell<u64>,
     last_frame: Cell<Option<Write>>,
     /// The number of consecutive slow frames up to the last.
     slow_frames: Cell<u8>,
     /// Set if the journal had unwritten space when it started its current file.
     pub(crate) is_cold: Cell<bool>,
     mean_frame_bytes: Cell<u64>,
+    /// The size of the largest recent frame.
+    peak_frame_bytes: Cell<u64>,
+    /// The bytes that were appended since the last frame was built.
+    group_bytes: Cell<u64>,
+    /// Its reference count is the number of write-behinds in progress, plus one.
+    pub(crate) writes_behind: Rc<()>,
     /// The number of consecutive frames that could not take all queued entries.
     full_frames: Cell<u8>,
 }
@@ -77,19 +89,41 @@ impl PolicyLink {
         self.decision.get().mode.journals(size)
     }
 
-    /// The time until which the group of the journal's next frame stays open, if it waits at all.
+    /// Whether the group of the journal's next frame stays open for a while.
+    pub(crate) fn holds_groups(&self) -> bool {
+        let Decision { mode, slow_flush_ns, .. } = self.decision.get();
+        mode == Mode::Paced
+            || slow_flush_ns.is_some() && self.peak_frame_bytes.get() > LARGE_FRAME_BYTES
+    }
+
+    /// The time at which to check the group again, or `None` if it closes now.
     ///
     /// Where flushes are slow, the producers that a large frame has acknowledged get time to send
-    /// again. Otherwise each frame would carry only half of their requests in flight.
-    pub(crate) fn next_frame_at(&self) -> Option<Nanos> {
-        let Decision { mode, tick_ns, .. } = self.decision.get();
+    /// again. Otherwise each frame would carry only a part of their requests in flight. Members
+    /// cannot submit their entries during their write-behind, so the group waits for that too.
+    pub(crate) fn group_open_until(&self, has_members: bool) -> Option<Nanos> {
+        let last = self.holds_groups().then(|| self.last_frame.get())??;
+        let (Decision { mode, tick_ns, .. }, now) = (self.decision.get(), clock::now());
         if mode == Mode::Paced {
-            let next = self.last_frame.get()?.started.0 + 1;
-            return Some(Nanos(next.next_multiple_of(tick_ns.max(1))));
+            let tick = Nanos((last.started.0 + 1).next_multiple_of(tick_ns.max(1)));
+            return (now < tick).then_some(tick);
         }
-        let (linger_ns, last) = (self.linger_ns()?, self.last_frame.get()?);
-        (last.bytes > 2 * u64::from(FlushSize::MEDIUM_BYTES))
-            .then_some(Nanos(last.ended.0 + linger_ns))
+        let linger_ns = self.linger_ns()?;
+        let lingers = now.since(last.ended) / linger_ns;
+        let is_small = self.group_bytes.get() < self.peak_frame_bytes.get() / 4 * 3;
+        let is_writing = has_members && Rc::strong_count(&self.writes_behind) > 1;
+        let is_open = lingers == 0
+            || is_small && lingers < SMALL_GROUP_LINGERS
+            || is_writing && lingers < WRITE_BEHIND_LINGERS;
+        is_open.then_some(Nanos(last.ended.0 + (lingers + 1) * linger_ns))
+    }
+
+    pub(crate) fn on_appended(&self, bytes: usize) {
+        self.group_bytes.update(|sum| sum + bytes as u64);
+    }
+
+    pub(crate) fn on_group_taken(&self) {
+        self.group_bytes.set(0);
     }
 
     /// The step in which new journal space is zeroed before a frame of this size, if at all. The
@@ -124,6 +158,7 @@ impl PolicyLink {
         let mut flushed = self.flushed.get();
         flushed[size as usize] += u64::from(bytes);
         self.flushed.set(flushed);
+        self.flushes.update(|count| count + u64::from(bytes > 0));
     }
 
     /// Reports a write that has just completed, and for which `waiting_bytes` of records waited.
@@ -131,14 +166,16 @@ impl PolicyLink {
         let ((shared, shard), ended) = (&*self.shared.borrow(), clock::now());
         let is_slow = ended.since(started) >= PROMPT_NS;
         let (mut writes, flushed) = (self.unreported.borrow_mut(), self.flushed.take());
+        let (shard, flushes) = (*shard, self.flushes.take());
         let is_cold = kind == WriteKind::Frame && self.is_cold.get();
         let write =
-            Write { kind, is_cold, shard: *shard, bytes, waiting_bytes, started, ended, flushed };
+            Write { kind, is_cold, shard, bytes, waiting_bytes, started, ended, flushed, flushes };
         if kind == WriteKind::Frame {
             self.slow_frames.update(|slow| if is_slow { slow.saturating_add(1) } else { 0 });
             let is_full = waiting_bytes > bytes;
             self.full_frames.update(|full| if is_full { full.saturating_add(1) } else { 0 });
             self.mean_frame_bytes.update(|mean| (7 * mean + bytes) / 8);
+            self.peak_frame_bytes.update(|peak| bytes.max(peak - peak / 8));
             self.last_frame.set(Some(write));
         }
         writes.reserve(REPORTED_WRITES);

@@ -60,6 +60,8 @@ pub(super) struct Write {
     pub(super) ended: Nanos,
     /// The bytes of records that the shard has flushed since its last write, by `FlushSize`.
     pub(super) flushed: [u64; 4],
+    /// The number of those flushes.
+    pub(super) flushes: u64,
 }
 
 impl Write {
@@ -87,6 +89,7 @@ pub(super) struct Window {
     cold_bytes: u64,
     segment_bytes: u64,
     flushed: [u64; 4],
+    flushes: u64,
     /// The sum of each write's latency times the bytes that waited for it.
     waited_byte_ns: f64,
 }
@@ -109,6 +112,7 @@ impl Window {
             segment_bytes: (is(WriteKind::Synced) + is(WriteKind::Unsynced)) * write.bytes,
             cold_bytes: u64::from(write.is_cold) * write.bytes,
             flushed: write.flushed,
+            flushes: write.flushes,
             waited_byte_ns: write.waiting_bytes as f64 * write.latency_ns() as f64,
         }
     }
@@ -127,6 +131,7 @@ impl Window {
         self.cold_bytes += next.cold_bytes;
         self.segment_bytes += next.segment_bytes;
         self.flushed.iter_mut().zip(next.flushed).for_each(|(sum, bytes)| *sum += bytes);
+        self.flushes += next.flushes;
         self.waited_byte_ns += next.waited_byte_ns;
     }
 
@@ -136,6 +141,15 @@ impl Window {
 
     pub(super) fn flushed_bytes(&self) -> u64 {
         self.flushed.iter().sum::<u64>().max(1)
+    }
+
+    pub(super) fn bytes_per_flush(&self) -> f64 {
+        self.flushed_bytes() as f64 / self.flushes.max(1) as f64
+    }
+
+    /// The bytes that the disk wrote per second.
+    pub(super) fn bandwidth(&self) -> f64 {
+        self.per_s(self.bytes)
     }
 
     /// The bytes of records that reached the disk per second.
@@ -181,6 +195,10 @@ impl Window {
     /// Whether the disk may limit the throughput of producers with few bytes in flight.
     pub(super) fn is_busy(&self) -> bool {
         self.busy_ns > self.elapsed_ns / 5 * 4 && self.latency_ns() >= PROMPT_NS as f64 / 2.0
+    }
+
+    pub(super) fn is_never_idle(&self) -> bool {
+        self.is_busy() && self.busy_ns > self.elapsed_ns / 100 * 99
     }
 
     /// Whether most writes were slow. A fast disk that has stalled once has only a few such writes.

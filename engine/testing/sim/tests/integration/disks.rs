@@ -56,11 +56,15 @@ fn policy_names_the_limit_of_a_saturated_disk_and_none_of_a_lightly_loaded_one()
 }
 
 #[test]
-fn policy_changes_nothing_on_a_disk_that_keeps_up() {
+fn policy_changes_nothing_on_a_disk_that_keeps_up_despite_slow_spells() {
     let fast = Speed { flush_ns: 0, bytes_per_s: 2 << 30, ..SSD };
-    let [policy, fixed] = [None, Some(Mode::Balanced)]
-        .map(|mode| on(fast, README, Broker { mode, ..Broker::default() }, 200));
-    assert_eq!((policy.iops, policy.latency_ms), (fixed.iops, fixed.latency_ms));
+    let slow = Speed { latency_ns: 3_000_000, ..fast };
+    let phases = [fast, fast, fast, slow].map(|speed| (speed, README)).repeat(4);
+    let [policy, fixed] = [None, Some(Mode::Balanced)].map(|mode| {
+        let measured = measure(Broker { mode, ..Broker::default() }, &phases, 12 << 20);
+        Vec::from_iter(measured.iter().map(|phase| (phase.iops, phase.latency_ms)))
+    });
+    assert_eq!(policy, fixed);
 }
 
 #[test]
