@@ -65,6 +65,11 @@ impl Charge {
         self.bytes == 0
     }
 
+    /// Whether more than half of the budget is unused.
+    pub(crate) fn is_plentiful(&self) -> bool {
+        self.budget.bytes() < self.budget.limit.load(Relaxed) / 2
+    }
+
     pub(crate) fn set(&mut self, bytes: u64) {
         if bytes != self.bytes {
             let before = self.budget.bytes.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);

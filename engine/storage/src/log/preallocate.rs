@@ -10,6 +10,10 @@ use runtime::file::File;
 
 const AHEAD_BYTES_MIN: u64 = 16 * 1024;
 const AHEAD_BYTES_MAX: u64 = 32 * 1024 * 1024;
+/// A write that spans two extents takes two operations. So a log that has recently written the first
+/// of these sizes allocates extents of up to the second, while space is plentiful.
+const BUSY_BYTES: u64 = 64 * 1024;
+const EXTENT_BYTES: u64 = 2 * 1024 * 1024;
 
 fn whole_blocks(bytes: u32) -> u64 {
     u64::from(bytes).next_multiple_of(DISK_BLOCK_BYTES as u64)
@@ -35,6 +39,10 @@ impl LogState {
         (self.recent_bytes / 2)
             .max(2 * u64::from(unwritten))
             .clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX)
+    }
+
+    fn extent_bytes(&self) -> u64 {
+        if self.recent_bytes < BUSY_BYTES { 0 } else { EXTENT_BYTES.min(8 * self.recent_bytes) }
     }
 
     /// Whether shared memory would soon refuse appends beyond `end`, for lack of allocated space.
@@ -77,7 +85,9 @@ impl Log {
         let (allocated, written, target) = {
             let mut state = self.state.borrow_mut();
             let segment_bytes = whole_blocks(self.settings().segment_bytes);
-            let wanted = (needed + state.ahead_bytes()).min(segment_bytes).saturating_sub(least);
+            let extent = if state.preallocated.is_plentiful() { state.extent_bytes() } else { 0 };
+            let ahead = state.ahead_bytes().max(extent);
+            let wanted = (needed + ahead).min(segment_bytes).saturating_sub(least);
             let target = least + state.preallocated.grow(wanted);
             (state.segments[index].allocated, u64::from(state.written_end(index)), target)
         };
@@ -112,10 +122,11 @@ impl Log {
     }
 
     /// Halves the count of recently written bytes, which sizes preallocation. Returns whether the
-    /// preallocated disk space exceeds what the log has written recently, and should be released.
+    /// preallocated disk space exceeds what those writes justify, and should be released.
     pub fn age_preallocation(&self) -> bool {
         let mut state = self.state.borrow_mut();
-        let is_excessive = state.preallocated_bytes() > state.recent_bytes.max(AHEAD_BYTES_MIN);
+        let justified = state.recent_bytes.max(AHEAD_BYTES_MIN).max(state.extent_bytes());
+        let is_excessive = state.preallocated_bytes() > justified;
         state.recent_bytes /= 2;
         is_excessive
     }

@@ -39,6 +39,19 @@ fn partitions_with_one_small_batch_use_only_a_few_disk_blocks_each() {
 }
 
 #[test]
+fn new_busy_log_allocates_few_extents() {
+    simulate(&Disk::default(), async {
+        let logs = logs(&start(false).await.0, 1, 1, 50_000).await;
+        let mut sizes = std::collections::BTreeSet::new();
+        for _ in 0..40 {
+            write(&logs[0], 1, 50_000).await;
+            sizes.insert(used_bytes());
+        }
+        assert!(sizes.len() <= 3, "{sizes:?}");
+    });
+}
+
+#[test]
 fn busy_logs_together_preallocate_at_most_5_percent_of_the_volume_until_dropped() {
     simulate(&Disk::default(), async {
         let home = start(false).await.0;
