@@ -18,6 +18,8 @@ const LAG_RETRY: Duration = Duration::from_secs(1);
 
 /// With this number of segment writes in progress, one journal write is faster than further ones.
 const CONCURRENT_WRITES: usize = 4;
+/// The most logs whose write-behinds may coincide.
+const BURST_LOGS: usize = 24;
 /// With this number of active logs, their periodic writes would take much of a volume's operations.
 const MANY_LOGS: usize = 128;
 
@@ -240,11 +242,13 @@ impl Log {
         Some(JournalAppend { entry, bytes, size, to })
     }
 
-    /// The position of the first write-behind after `written`. Each log has its own grid of such
-    /// positions, or logs that grow alike would all write at the same time.
+    /// The position of the first write-behind after `written`. Logs that grow alike write at the same
+    /// time, which delays the fewest requests. If that burst would be long, each has its own grid.
     fn next_write_behind(&self, written: u32) -> u32 {
-        let step = self.home.borrow().cache.write_behind_bytes();
-        let phase = phase_of(self.number, step.into()) as u32;
+        let home = self.home.borrow();
+        let step = home.cache.write_behind_bytes();
+        let is_spread = home.cache.holders() > BURST_LOGS || home.policy.holds_groups();
+        let phase = if is_spread { phase_of(self.number, step.into()) as u32 } else { 0 };
         (written + step / 8 + phase).next_multiple_of(step) - phase
     }
 
