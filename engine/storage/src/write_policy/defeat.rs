@@ -50,12 +50,13 @@ impl Defeat {
     }
 
     pub(super) fn on_window(&mut self, recent: &Window, is_overloaded: bool) {
-        self.overloaded_windows =
-            self.overloaded_windows.saturating_add_signed(if is_overloaded { 1 } else { -2 });
+        let change = |of: fn(&Window) -> f64| of(recent) / of(&self.winner);
+        let is_slower = change(Window::throughput) < 0.9 && change(Window::latency_ns) > 1.1;
+        let step = if is_overloaded || is_slower { 1 } else { -2 };
+        self.overloaded_windows = self.overloaded_windows.saturating_add_signed(step);
         // A smaller change can reverse a narrower defeat.
         let lead = self.winner.throughput() / self.throughput;
         let margin = lead.sqrt().clamp(1.2, 2.0);
-        let change = |of: fn(&Window) -> f64| of(recent) / of(&self.winner);
         let has_changed = !(1.0 / margin..margin).contains(&change(Window::throughput))
             || recent.throughput() < 0.9 * self.throughput
             || !(0.25..lead.clamp(1.25, 2.0)).contains(&change(Window::latency_ns))

@@ -308,10 +308,12 @@ impl WritePolicy {
             self.trial = Some(Trial { is_settled: true, ..trial });
             return;
         }
+        // A burst allowance can hide for most of a trial that a mode does not keep up.
+        let is_falling_behind = last.is_saturated() && last.latency_ns() > 1.3 * tried.latency_ns();
         let wins_a_tie = match (before, mode) {
             (_, Mode::Paced) => true,
             (Mode::Paced, _) => !tried.is_saturated(),
-            (_, Mode::Balanced) => delay < 1.0 || !tried.is_saturated(),
+            (_, Mode::Balanced) => (delay < 1.0 || !tried.is_saturated()) && !is_falling_behind,
             _ => delay < 0.7 && baseline.is_saturated(),
         };
         // Where bandwidth limits the journal, the write-behind that it has deferred is no gain.

@@ -77,6 +77,14 @@ fn new_broker_meets_its_schedule_on_a_cloud_volume_with_few_and_with_many_partit
 }
 
 #[test]
+fn trials_do_not_delay_a_load_that_only_just_exceeds_the_bandwidth_of_the_journal() {
+    for bytes_per_s in [70e6, 80e6] {
+        let found = on(GP3, Load { bytes_per_s, ..README }, Broker::default(), 1_500);
+        assert!(found.latency_ms[1] < 40.0, "{found:?}");
+    }
+}
+
+#[test]
 fn disk_with_slow_flushes_sustains_the_default_load() {
     let found = on(SSD, Load { bytes_per_s: f64::INFINITY, ..README }, Broker::default(), 600);
     assert!(found.bytes_per_s > README.bytes_per_s, "{found:?}");
