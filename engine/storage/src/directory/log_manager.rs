@@ -277,6 +277,7 @@ impl LogManager {
         let (mut opened, mut left) = (Vec::new(), wanted);
         self.open_loaded(&mut left, found, &found.replays, &mut opened).await;
         let (deferred, mut at_once) = (left.len(), usize::MAX);
+        let reloaded = left.iter().map(|(id, _)| *id).collect();
         while !left.is_empty() {
             let mut group = left.split_off(left.len().saturating_sub(at_once));
             let (ids, mut replays) = (group.iter().map(|(id, _)| *id).collect(), Vec::new());
@@ -291,6 +292,7 @@ impl LogManager {
             at_once = if group.len() == ids.len() { 1 } else { usize::MAX };
             left.append(&mut group);
         }
+        found.replays.iter().for_each(|replay| replay.end_reloads(&reloaded));
         self.sync_opened().await;
         let is_needed =
             self.refused.borrow().values().any(|refused| !refused.notes.kept.is_empty());

@@ -24,8 +24,8 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn open(path: &'a Path) -> Result<Self, StorageError> {
-        let opened = File::open(path, OpenOptions { direct: true, ..OpenOptions::default() });
+    pub(super) fn open(path: &'a Path, direct: bool) -> Result<Self, StorageError> {
+        let opened = File::open(path, OpenOptions { direct, ..OpenOptions::default() });
         let file = opened.map_err(|error| StorageError::of(path, "open", &error))?;
         let len = file.len().map_err(|error| StorageError::of(path, "stat", &error))?;
         let (file_bytes, scanner) = (len.min(u32::MAX.into()) as usize, Scanner::default());

@@ -17,6 +17,7 @@ use crate::journal::reader::{Reader, changed};
 use crate::journal::scan::Scan;
 use crate::log::source::Source;
 use model::TopicPartition;
+use runtime::page_cache::CachedFile;
 use runtime::{fs, random};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -72,10 +73,21 @@ impl Replay {
         let deferred = self.partitions.values().filter(|notes| notes.is_deferred).count();
         let mut found = Collector::new(self.bytes_max / deferred.max(share_of) * share_of);
         for (files, _) in self.journals.iter().filter(|(_, seen)| !seen.is_disjoint(wanted)) {
-            replay_shard(files, &mut found, |partition| wanted.contains(&partition)).await?;
+            replay_shard(files, &mut found, Some(wanted)).await?;
         }
         let (partitions, lost) = (found.partitions, self.lost.clone());
         Ok(Self { partitions, lost, was_closed: self.was_closed, ..Self::default() })
+    }
+
+    /// Evicts the pages that `reload` has read for these partitions, which would slow the journals'
+    /// direct writes down.
+    pub(crate) fn end_reloads(&self, wanted: &BTreeSet<TopicPartition>) {
+        let read = self.journals.iter().filter(|(_, seen)| !seen.is_disjoint(wanted));
+        for (path, _) in read.flat_map(|(files, _)| files) {
+            if let Ok(file) = CachedFile::open(path, false) {
+                file.evict(&(0..u32::MAX.into()));
+            }
+        }
     }
 
     /// Records how the broker stopped. After a clean shutdown, no frame has the only copy of a record.
@@ -182,7 +194,7 @@ pub async fn replay_within(
         {
             replay.lost.get_or_insert(missing(&journal_path(data_dir, shard, newest.sequence + 1)));
         }
-        let seen = replay_shard(&files, &mut collector, |_| true).await?;
+        let seen = replay_shard(&files, &mut collector, None).await?;
         if let Some((path, Scan { doubtful: Some(at), .. })) = files.last() {
             replay.doubtful.push((path.clone(), at.start as u32..at.end as u32));
         }
@@ -223,7 +235,7 @@ async fn read_files(
         if !names.contains(&format!("{shard}.{file}")) {
             continue;
         }
-        let reader = Reader::open(&path)?;
+        let reader = Reader::open(&path, true)?;
         let (position, scan) = (reader.file_bytes as u64, reader.summarize().await?);
         replay.bytes += position;
         let is_of = |known: &KnownJournal| known.shard as usize == shard;
@@ -326,12 +338,14 @@ fn last_resets(files: &[FoundFile]) -> BTreeMap<TopicPartition, (usize, usize, u
     resets
 }
 
-/// Applies the entries of one journal to the wanted partitions, and returns those that it names.
+/// Applies the entries of one journal to all partitions or the `wanted` ones, and returns those that
+/// it names. The passes for some partitions read the same frames, so they use the page cache.
 async fn replay_shard(
     files: &[FoundFile],
     found: &mut Collector,
-    is_wanted: impl Fn(TopicPartition) -> bool,
+    wanted: Option<&BTreeSet<TopicPartition>>,
 ) -> Result<BTreeSet<TopicPartition>, StorageError> {
+    let is_wanted = |partition| wanted.is_none_or(|wanted| wanted.contains(&partition));
     let mut lost: Option<StorageError> = None;
     let done = files.iter().rposition(|(_, scan)| scan.has_done_mark());
     // If the file with the last `PreviousDone` has a corrupt frame, its snapshot may be incomplete,
@@ -360,7 +374,7 @@ async fn replay_shard(
                 found.partitions.entry(*partition).or_default().pending_truncation = None;
             }
         }
-        let mut reader = Reader::open(path)?;
+        let mut reader = Reader::open(path, wanted.is_none())?;
         while reader.scanner.scan.end < scan.end {
             let (at, frame, bytes) = reader.next().await?.ok_or_else(|| changed(path, scan.end))?;
             let is_last = number + 1 == used.len() && at + frame.bytes == scan.end;
