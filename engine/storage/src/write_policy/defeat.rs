@@ -16,7 +16,7 @@ pub(super) struct Defeat {
     count: u32,
     throughput: f64,
     winner: Window,
-    /// The number of consecutive windows in which the load or the disk has differed from the trial's.
+    /// For about how many windows the load or the disk has differed from the trial's.
     changed_windows: u64,
     /// For about how many windows the producers have been waiting for the winner.
     overloaded_windows: u64,
@@ -52,16 +52,17 @@ impl Defeat {
     pub(super) fn on_window(&mut self, recent: &Window, is_overloaded: bool) {
         let change = |of: fn(&Window) -> f64| of(recent) / of(&self.winner);
         let is_slower = change(Window::throughput) < 0.9 && change(Window::latency_ns) > 1.1;
-        let step = if is_overloaded || is_slower { 1 } else { -2 };
-        self.overloaded_windows = self.overloaded_windows.saturating_add_signed(step);
+        let tally =
+            |count: u64, holds: bool| count.saturating_add_signed(if holds { 1 } else { -2 });
+        self.overloaded_windows = tally(self.overloaded_windows, is_overloaded || is_slower);
         // A smaller change can reverse a narrower defeat.
         let lead = self.winner.throughput() / self.throughput;
         let margin = lead.sqrt().clamp(1.2, 2.0);
-        let has_changed = !(1.0 / margin..margin).contains(&change(Window::throughput))
+        let has_changed = !(margin.recip().max(0.78)..margin).contains(&change(Window::throughput))
             || recent.throughput() < 0.9 * self.throughput
             || !(0.25..lead.clamp(1.25, 2.0)).contains(&change(Window::latency_ns))
             || !(0.25..2.0).contains(&change(Window::bytes_per_flush));
-        self.changed_windows = if has_changed { self.changed_windows + 1 } else { 0 };
+        self.changed_windows = tally(self.changed_windows, has_changed);
     }
 
     /// Whether the load or the disk may have changed since the trial. Nothing shows that only the

@@ -8,6 +8,9 @@ const BYTES_PER_OPERATION: f64 = 32_768.0;
 /// A rate is the limit if it is nearer to its peak than the other rate, by this part of the peak.
 const CLEAR_LEAD: f64 = 0.2;
 const LARGE_GROUP_BYTES: u64 = 256 * 1024;
+/// A slow spell is judged from this number of durable writes on, and starts again after this time.
+const SPELL_WRITES: u64 = 6;
+const SPELL_NS: u64 = 1_000_000_000;
 /// The part of a peak that remains after each window, because a disk can become slower.
 const PEAK_DECAY: f64 = 0.999;
 
@@ -28,15 +31,39 @@ impl Limit {
         [(Self::Bandwidth, "bandwidth"), (Self::Iops, "iops"), (Self::Flushes, "flushes")];
 }
 
+/// The latency and the size of the fastest durable write, and of the fastest other one.
+#[derive(Clone, Copy, Debug, Default)]
+struct Fastest {
+    durable: Option<(u64, u64)>,
+    unsynced: Option<(u64, u64)>,
+}
+
+impl Fastest {
+    fn on_write(&mut self, write: &Write) {
+        let fastest = if write.is_durable() { &mut self.durable } else { &mut self.unsynced };
+        let this = (write.latency_ns(), write.bytes.max(1));
+        *fastest = Some(fastest.unwrap_or(this).min(this));
+    }
+
+    /// The time of a durable write, if that is `factor` times as long as writing as many bytes.
+    fn slow_flush_ns(&self, factor: u64) -> Option<u64> {
+        let ((durable_ns, bytes), (unsynced_ns, unsynced_bytes)) =
+            self.durable.zip(self.unsynced)?;
+        let writing_ns = unsynced_ns * bytes.div_ceil(unsynced_bytes);
+        (durable_ns > PROMPT_NS.max(factor * writing_ns)).then_some(durable_ns)
+    }
+}
+
 /// The lowest latencies and the highest rates since the disk was last idle, or became slower.
 #[derive(Debug, Default)]
 pub(super) struct DiskProfile {
-    /// The latency and the size of the fastest durable write, and of the fastest other one.
-    durable: Option<(u64, u64)>,
-    unsynced: Option<(u64, u64)>,
+    fastest: Fastest,
+    /// The recent writes, while no durable one has been nearly as fast as the fastest.
+    slow_spell: (Fastest, Window),
     /// The highest bytes and operations per second.
     peaks: [f64; 2],
-    /// For the same rates, the last value and the mean relative change between windows.
+    /// For the same rates, the last value, and the mean relative change when the size of the
+    /// operations changed.
     changes: [(f64, f64); 2],
 }
 
@@ -46,22 +73,42 @@ fn rates(window: &Window) -> [f64; 2] {
 }
 
 impl DiskProfile {
-    pub(super) fn on_write(&mut self, write: &Write) {
-        let fastest = match write.kind {
-            WriteKind::Frame | WriteKind::Synced => &mut self.durable,
-            WriteKind::Unsynced | WriteKind::Zeroes => &mut self.unsynced,
-        };
-        let this = (write.latency_ns(), write.bytes.max(1));
-        *fastest = Some(fastest.unwrap_or(this).min(this));
+    /// Records a write and its window. Writes that a queue does not explain replace the fastest ones.
+    pub(super) fn on_write(&mut self, write: &Write, window: &Window) {
+        self.fastest.on_write(write);
+        if write.is_durable() && write.latency_ns() <= PROMPT_NS.max(2 * self.durable_ns()) {
+            self.slow_spell = Default::default();
+            return;
+        }
+        let (fastest, spell) = &mut self.slow_spell;
+        if !write.is_durable() && spell.writes == 0 {
+            return;
+        }
+        fastest.on_write(write);
+        spell.add(window);
+        if spell.frames + spell.synced_writes < SPELL_WRITES {
+            return;
+        }
+        let is_over = spell.elapsed_ns >= SPELL_NS;
+        if fastest.slow_flush_ns(4).is_some() || is_over && spell.is_light() {
+            *self = Self { fastest: *fastest, ..Self::default() };
+        } else if is_over {
+            self.slow_spell = Default::default();
+        }
+    }
+
+    fn durable_ns(&self) -> u64 {
+        self.fastest.durable.unwrap_or_default().0
     }
 
     pub(super) fn on_saturated(&mut self, window: &Window) {
-        for ((last, change), count) in
-            self.changes.iter_mut().zip([window.bytes, window.operations])
-        {
-            let rate = window.per_s(count).max(1.0);
-            if *last > 0.0 {
-                *change += ((rate - *last).abs() / rate.max(*last) - *change) / 16.0;
+        let now = [window.bytes, window.operations].map(|count| window.per_s(count).max(1.0));
+        let [(bytes, _), (operations, _)] = self.changes;
+        let is_resized =
+            bytes > 0.0 && !(0.8..1.25).contains(&(now[0] / now[1] * operations / bytes));
+        for ((last, change), rate) in self.changes.iter_mut().zip(now) {
+            if is_resized {
+                *change += ((rate - *last).abs() / rate.max(*last) - *change) / 8.0;
             }
             *last = rate;
         }
@@ -73,7 +120,7 @@ impl DiskProfile {
 
     /// Whether durable writes took much longer than on an idle disk.
     pub(super) fn is_queueing(&self, window: &Window) -> bool {
-        window.durable_ns() > self.durable.unwrap_or_default().0 * 5 / 2
+        window.durable_ns() > self.durable_ns() * 5 / 2
     }
 
     /// What limited the disk during a window in which it was saturated. Nothing did if its writes
@@ -85,7 +132,7 @@ impl DiskProfile {
             true => lead > 0.0,
             false => bytes >= operations * BYTES_PER_OPERATION,
         };
-        let (flush_ns, flush_bytes) = self.durable.unwrap_or_default();
+        let (flush_ns, flush_bytes) = self.fastest.durable.unwrap_or_default();
         let is_queueing = self.is_queueing(window);
         let flushing_ns = (window.frames + window.synced_writes) * flush_ns;
         let waits_for_flushes = match self.slow_flush_ns().is_some() {
@@ -93,7 +140,7 @@ impl DiskProfile {
             false => !is_queueing && flush_bytes as f64 <= BYTES_PER_OPERATION,
         };
         match waits_for_flushes && flushing_ns > window.elapsed_ns / 5 {
-            true if self.unsynced.is_some() && self.slow_flush_ns().is_none() => None,
+            true if self.fastest.unsynced.is_some() && self.slow_flush_ns().is_none() => None,
             true => Some(Limit::Flushes),
             false if is_bandwidth => Some(Limit::Bandwidth),
             false => Some(Limit::Iops),
@@ -103,23 +150,22 @@ impl DiskProfile {
     /// The limit that an operator should hear of, given the one that `limit_of` has found.
     pub(super) fn reported(&self, limit: Limit, window: &Window) -> Option<Limit> {
         let [(_, bytes), (_, operations)] = self.changes;
-        let is_queueing = window.durable_ns() > 3 * self.durable.unwrap_or_default().0;
+        let is_queueing = window.durable_ns() > 3 * self.durable_ns();
         let group_bytes = window.flushed_bytes() / (window.frames + window.synced_writes).max(1);
         match limit {
             // Group commit keeps the disk flushing under any load, but small groups can still grow.
             Limit::Flushes => (is_queueing || group_bytes > LARGE_GROUP_BYTES).then_some(limit),
             // The rate that the disk caps is the steadier one.
             _ if 1.5 * operations < bytes => Some(Limit::Iops),
-            _ if 1.5 * bytes < operations => Some(Limit::Bandwidth),
+            _ if 1.5 * bytes < operations && window.bandwidth() > 0.85 * self.peaks[0] => {
+                Some(Limit::Bandwidth)
+            }
             _ => Some(limit),
         }
     }
 
     /// The time of a durable write, if that is much longer than writing as many bytes.
     pub(super) fn slow_flush_ns(&self) -> Option<u64> {
-        let ((durable_ns, bytes), (unsynced_ns, unsynced_bytes)) =
-            self.durable.zip(self.unsynced)?;
-        let writing_ns = unsynced_ns * bytes.div_ceil(unsynced_bytes);
-        (durable_ns > PROMPT_NS.max(2 * writing_ns)).then_some(durable_ns)
+        self.fastest.slow_flush_ns(2)
     }
 }

@@ -20,8 +20,9 @@ const IDLE_NS: u64 = 1_000_000_000;
 const REPORT_NS: u64 = 2_000_000_000;
 /// The windows that measure a mode, before a trial and during it.
 const MEASURED_WINDOWS: usize = 8;
-/// Even slowness for this time starts a trial without a full measurement.
+/// Even slowness for this time, or with this latency, starts a trial without a full measurement.
 const URGENT_NS: u64 = 200_000_000;
+const URGENT_LATENCY_NS: f64 = 6e6;
 /// A trial needs this part of the records to change their path.
 const MOVED_SHARE_MIN: f64 = 0.1;
 /// Throughputs that differ by less than this factor count as equal.
@@ -129,9 +130,10 @@ impl WritePolicy {
             let recent = std::mem::take(&mut self.recent);
             *self = Self { last_write: write.started, recent, ..Self::default() };
         }
-        self.disk.on_write(write);
+        let one = Window::of(write, self.last_write);
+        self.disk.on_write(write, &one);
         self.decision.slow_flush_ns = self.disk.slow_flush_ns();
-        self.window.add(&Window::of(write, self.last_write));
+        self.window.add(&one);
         self.last_write = self.last_write.max(write.ended);
         let tick_ns = if self.decision.mode == Mode::Paced { self.decision.tick_ns } else { 0 };
         // A mode that is much slower must not prolong its own trial.
@@ -213,7 +215,8 @@ impl WritePolicy {
         let is_measured = self.recent.len() == MEASURED_WINDOWS;
         let stalled = self.recent.iter().filter(|one| one.is_saturated()).count();
         let baseline = if slow >= 2 { sum(self.recent.iter().rev().take(slow)) } else { recent };
-        let is_urgent = slow >= 2 && baseline.elapsed_ns >= URGENT_NS;
+        let is_urgent = slow >= 2
+            && (baseline.elapsed_ns >= URGENT_NS || baseline.latency_ns() >= URGENT_LATENCY_NS);
         let is_saturated = is_urgent || stalled >= MEASURED_WINDOWS * 3 / 4;
         if window.is_saturated() {
             self.saturated_at = baseline.throughput();
@@ -239,6 +242,7 @@ impl WritePolicy {
             };
             is_needed
                 && self.could_gain(*mode, &baseline)
+                && (*mode != Mode::Journal || is_measured || self.could_gain(*mode, &window))
                 && self.defeats[*mode as usize].is_none_or(|defeat| {
                     self.windows >= defeat.retry_at || *mode != Mode::Paced && defeat.is_outdated()
                 })
@@ -290,19 +294,26 @@ impl WritePolicy {
     /// Continues a trial, or ends it. A clearly worse mode loses early.
     fn judge(&mut self, trial: Trial, last: Window, tried: Window) {
         let (Trial { before, baseline, .. }, mode) = (trial, self.decision.mode);
+        let gains = [Window::throughput, Window::sustained_throughput];
+        let [gain, sustained] = gains.map(|of| of(&tried) / of(&baseline));
         // New journal space is slower. If the disk has bandwidth to spare, the trial outlasts it.
-        let spare = if mode == Mode::Journal && baseline.is_never_idle() { 1.45 } else { 1.8 };
-        if last.is_cold() && tried.bandwidth() > spare * baseline.bandwidth() {
+        let spare = match baseline.is_never_idle() {
+            true if gain > 0.88 && sustained > 0.8 => 1.15,
+            true if mode == Mode::Journal => 1.45,
+            _ => 1.8,
+        };
+        if last.is_cold() && mode != Mode::Paced && tried.bandwidth() > spare * baseline.bandwidth()
+        {
             self.trial = Some(Trial { is_settled: false, has_warmed: true, ..trial });
             return;
         }
-        let gains = [Window::throughput, Window::sustained_throughput];
-        let [gain, sustained] = gains.map(|of| of(&tried) / of(&baseline));
         let delay = tried.latency_ns() / baseline.latency_ns();
         let doubt = if trial.is_settled { 0.3 / self.recent.len() as f64 } else { 0.6 };
+        let is_much_slower = delay > 3.0 && gain < 1.0 && before != Mode::Paced;
         // A journal becomes warm just when a checkpoint starts, which is no typical moment.
-        let is_hopeless =
-            gain.max(sustained) < 1.0 - doubt && (!trial.has_warmed || last.is_cold());
+        let is_hopeless = (gain.max(sustained) < 1.0 - doubt || is_much_slower && trial.is_settled)
+            && (trial.is_settled || delay > 1.0 || mode == Mode::Paced)
+            && (!trial.has_warmed || last.is_cold());
         if !is_hopeless && (self.recent.len() < MEASURED_WINDOWS || !trial.is_settled) {
             self.recent.retain(|_| trial.is_settled);
             self.trial = Some(Trial { is_settled: true, ..trial });
@@ -331,7 +342,8 @@ impl WritePolicy {
             self.decision.mode = before;
             return self.recent.clear();
         }
-        (self.reference, self.fullest) = Default::default();
+        self.reference = None;
+        self.fullest = sum(self.recent.iter().take(MEASURED_WINDOWS / 2));
         if tried.bandwidth() > 1.15 * baseline.bandwidth() && mode != Mode::Paced {
             // The disk or the load may have changed during the trial.
             defeat.doubt(self.windows);

@@ -65,6 +65,10 @@ pub(super) struct Write {
 }
 
 impl Write {
+    pub(super) fn is_durable(&self) -> bool {
+        matches!(self.kind, WriteKind::Frame | WriteKind::Synced)
+    }
+
     pub(super) fn latency_ns(&self) -> u64 {
         self.ended.since(self.started)
     }
@@ -195,6 +199,13 @@ impl Window {
     /// Whether the disk may limit the throughput of producers with few bytes in flight.
     pub(super) fn is_busy(&self) -> bool {
         self.busy_ns > self.elapsed_ns / 5 * 4 && self.latency_ns() >= PROMPT_NS as f64 / 2.0
+    }
+
+    /// Whether the disk had little more than one small frame to write at a time.
+    pub(super) fn is_light(&self) -> bool {
+        self.frames > self.writes / 8 * 7
+            && self.durable_ns < self.elapsed_ns / 2 * 3
+            && self.bytes < self.writes * u64::from(FlushSize::MEDIUM_BYTES) / 4
     }
 
     pub(super) fn is_never_idle(&self) -> bool {

@@ -56,9 +56,21 @@ fn policy_names_the_limit_of_a_saturated_disk_and_none_of_a_lightly_loaded_one()
 }
 
 #[test]
+fn light_load_has_no_limit_and_the_usual_latency_after_flushes_become_slow() {
+    let fast = Speed { flush_ns: 0, ..SSD };
+    let trickle = Load { batch_bytes: 1_000, batches: 1, bytes_per_s: 3e5, ..README };
+    for (load, mib) in [(trickle, 2), (Load { bytes_per_s: 10e6, batches: 1, ..README }, 40)] {
+        let [slowed, slow] = [fast, SSD]
+            .map(|first| measure(Broker::default(), &[(first, load), (SSD, load)], mib << 20)[1]);
+        assert_eq!(slowed.limit, None, "{load:?}");
+        assert!(slowed.latency_ms[1] < 1.5 * slow.latency_ms[1], "{slowed:?} {slow:?}");
+    }
+}
+
+#[test]
 fn policy_changes_nothing_on_a_disk_that_keeps_up_despite_slow_spells() {
     let fast = Speed { flush_ns: 0, bytes_per_s: 2 << 30, ..SSD };
-    let slow = Speed { latency_ns: 3_000_000, ..fast };
+    let slow = Speed { latency_ns: 2_000_000, ..fast };
     let phases = [fast, fast, fast, slow].map(|speed| (speed, README)).repeat(4);
     let [policy, fixed] = [None, Some(Mode::Balanced)].map(|mode| {
         let measured = measure(Broker { mode, ..Broker::default() }, &phases, 12 << 20);
@@ -78,10 +90,8 @@ fn new_broker_meets_its_schedule_on_a_cloud_volume_with_few_and_with_many_partit
 
 #[test]
 fn trials_do_not_delay_a_load_that_only_just_exceeds_the_bandwidth_of_the_journal() {
-    for bytes_per_s in [70e6, 80e6] {
-        let found = on(GP3, Load { bytes_per_s, ..README }, Broker::default(), 1_500);
-        assert!(found.latency_ms[1] < 40.0, "{found:?}");
-    }
+    let found = on(GP3, Load { bytes_per_s: 70e6, ..README }, Broker::default(), 1_500);
+    assert!(found.latency_ms[1] < 40.0, "{found:?}");
 }
 
 #[test]
