@@ -7,6 +7,8 @@ use super::window::{PROMPT_NS, Window, Write, WriteKind};
 const BYTES_PER_OPERATION: f64 = 32_768.0;
 /// A rate is the limit if it is nearer to its peak than the other rate, by this part of the peak.
 const CLEAR_LEAD: f64 = 0.2;
+/// A smaller difference between the mean changes of the rates is no evidence.
+const CLEAR_CHANGE: f64 = 0.06;
 const LARGE_GROUP_BYTES: u64 = 256 * 1024;
 /// A slow spell is judged from this number of durable writes on, and starts again after this time.
 const SPELL_WRITES: u64 = 6;
@@ -90,7 +92,10 @@ impl DiskProfile {
             return;
         }
         let is_over = spell.elapsed_ns >= SPELL_NS;
-        if fastest.slow_flush_ns(4).is_some() || is_over && spell.is_light() {
+        let has_bandwidth = fastest
+            .unsynced
+            .is_some_and(|(ns, bytes)| spell.bytes / bytes * ns < spell.elapsed_ns / 4);
+        if has_bandwidth && fastest.slow_flush_ns(4).is_some() || is_over && spell.is_light() {
             *self = Self { fastest: *fastest, ..Self::default() };
         } else if is_over {
             self.slow_spell = Default::default();
@@ -103,14 +108,16 @@ impl DiskProfile {
 
     pub(super) fn on_saturated(&mut self, window: &Window) {
         let now = [window.bytes, window.operations].map(|count| window.per_s(count).max(1.0));
+        let is_queueing = self.is_queueing(window);
         let [(bytes, _), (operations, _)] = self.changes;
-        let is_resized =
-            bytes > 0.0 && !(0.8..1.25).contains(&(now[0] / now[1] * operations / bytes));
+        let is_resized = is_queueing
+            && bytes > 0.0
+            && !(0.8..1.25).contains(&(now[0] / now[1] * operations / bytes));
         for ((last, change), rate) in self.changes.iter_mut().zip(now) {
             if is_resized {
                 *change += ((rate - *last).abs() / rate.max(*last) - *change) / 8.0;
             }
-            *last = rate;
+            *last = if is_queueing { rate } else { 0.0 };
         }
         for (peak, rate) in self.peaks.iter_mut().zip(rates(window)) {
             // One window can be faster than the disk, while a burst allowance lasts.
@@ -152,14 +159,13 @@ impl DiskProfile {
         let [(_, bytes), (_, operations)] = self.changes;
         let is_queueing = window.durable_ns() > 3 * self.durable_ns();
         let group_bytes = window.flushed_bytes() / (window.frames + window.synced_writes).max(1);
+        let [bytes_per_s, per_s] = rates(window);
         match limit {
             // Group commit keeps the disk flushing under any load, but small groups can still grow.
             Limit::Flushes => (is_queueing || group_bytes > LARGE_GROUP_BYTES).then_some(limit),
-            // The rate that the disk caps is the steadier one.
-            _ if 1.5 * operations < bytes => Some(Limit::Iops),
-            _ if 1.5 * bytes < operations && window.bandwidth() > 0.85 * self.peaks[0] => {
-                Some(Limit::Bandwidth)
-            }
+            // The rate that the disk caps is the steadier one. A burst can have raised the peaks.
+            _ if 1.5 * operations + CLEAR_CHANGE < bytes => Some(Limit::Iops),
+            _ if bytes_per_s >= 1.2 * BYTES_PER_OPERATION * per_s => Some(Limit::Bandwidth),
             _ => Some(limit),
         }
     }

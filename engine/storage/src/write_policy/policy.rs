@@ -20,7 +20,7 @@ const IDLE_NS: u64 = 1_000_000_000;
 const REPORT_NS: u64 = 2_000_000_000;
 /// The windows that measure a mode, before a trial and during it.
 const MEASURED_WINDOWS: usize = 8;
-/// Even slowness for this time, or with this latency, starts a trial without a full measurement.
+/// Even slowness for this time, or with a queue of this latency, starts a trial without a full measurement.
 const URGENT_NS: u64 = 200_000_000;
 const URGENT_LATENCY_NS: f64 = 6e6;
 /// A trial needs this part of the records to change their path.
@@ -209,14 +209,20 @@ impl WritePolicy {
     }
 
     fn consider_trial(&mut self, window: Window, recent: Window) {
-        // A disk that keeps up has slow spells too, so saturation must last or recur.
-        let is_slow = |one: &&Window| one.is_saturated() && one.is_evenly_slow();
-        let slow = self.recent.iter().rev().take_while(is_slow).count();
         let is_measured = self.recent.len() == MEASURED_WINDOWS;
+        // A disk that keeps up has slow spells too, so saturation must last or recur. The first
+        // windows of a load can still have a burst allowance.
+        let is_slow = |one: &&Window| {
+            one.is_saturated()
+                && one.is_evenly_slow()
+                && (is_measured || one.latency_ns() > window.latency_ns() / 2.0)
+        };
+        let slow = self.recent.iter().rev().take_while(is_slow).count();
         let stalled = self.recent.iter().filter(|one| one.is_saturated()).count();
         let baseline = if slow >= 2 { sum(self.recent.iter().rev().take(slow)) } else { recent };
         let is_urgent = slow >= 2
-            && (baseline.elapsed_ns >= URGENT_NS || baseline.latency_ns() >= URGENT_LATENCY_NS);
+            && (baseline.elapsed_ns >= URGENT_NS
+                || baseline.latency_ns() >= URGENT_LATENCY_NS && self.disk.is_queueing(&baseline));
         let is_saturated = is_urgent || stalled >= MEASURED_WINDOWS * 3 / 4;
         if window.is_saturated() {
             self.saturated_at = baseline.throughput();
@@ -322,6 +328,14 @@ impl WritePolicy {
         // A burst allowance can hide for most of a trial that a mode does not keep up.
         let is_falling_behind = last.is_saturated() && last.latency_ns() > 1.3 * tried.latency_ns();
         let wins_a_tie = match (before, mode) {
+            // A trial in which the journal stayed unused says nothing about it.
+            (Mode::Segment, _)
+                if tried.is_saturated()
+                    && tried.bandwidth() < 1.1 * tried.throughput()
+                    && mode != Mode::Paced =>
+            {
+                false
+            }
             (_, Mode::Paced) => true,
             (Mode::Paced, _) => !tried.is_saturated(),
             (_, Mode::Balanced) => (delay < 1.0 || !tried.is_saturated()) && !is_falling_behind,
