@@ -1,6 +1,6 @@
 //! The best that a disk has recently done, from which follows what limits it when it is saturated.
 
-use super::window::{PROMPT_NS, Window, Write, WriteKind};
+use super::window::{PROMPT_NS, Window, Write};
 
 /// Volumes are provisioned with about this bandwidth per operation. It decides between the two
 /// limits only if the peaks that the disk has reached do not.
