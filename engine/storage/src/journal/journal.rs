@@ -488,6 +488,14 @@ impl Journal {
         Ok(())
     }
 
+    /// Waits until the writer task is about to build its next frame.
+    pub(crate) async fn until_group_closes(&self) {
+        if self.is_running.get() {
+            self.work.notify();
+            self.group.join().await;
+        }
+    }
+
     /// Submits an entry with its bytes and their checksum. Resolves when they are durable, or when
     /// the journal cannot make them so.
     pub(crate) async fn append(&self, entry: Entry, pieces: &mut Vec<SharedBytes>) -> Journaled {

@@ -44,7 +44,7 @@ impl Journal {
             let closing = self.state.borrow().closing;
             let needs_frame = || self.state.borrow().needs_frame() || due && !closing;
             if needs_frame() || self.group.has_members.get() {
-                self.close_group().await;
+                self.group.close(&self.policy).await;
                 // The members may have written to their segments instead.
                 if needs_frame() {
                     self.commit().await;

@@ -14,6 +14,8 @@ pub(super) struct Defeat {
     pub(super) retry_at: u64,
     /// The number of trials that the mode has lost in quick succession before this one.
     count: u32,
+    /// The number of the window in which the trial ended.
+    at: u64,
     throughput: f64,
     winner: Window,
     /// For about how many windows the load or the disk has differed from the trial's.
@@ -35,7 +37,15 @@ impl Defeat {
         let by_loss = if is_certain { 4.0 * loss * loss.abs() * most as f64 } else { 0.0 };
         let retry_at = now + (by_loss as u64).max(least << (2 * count)).min(most);
         let throughput = loser.throughput();
-        Self { retry_at, count, throughput, winner, changed_windows: 0, overloaded_windows: 0 }
+        Self {
+            retry_at,
+            count,
+            at: now,
+            throughput,
+            winner,
+            changed_windows: 0,
+            overloaded_windows: 0,
+        }
     }
 
     /// The part of the winner's throughput that the mode has lost.
@@ -47,6 +57,15 @@ impl Defeat {
     pub(super) fn doubt(&mut self, now: u64) {
         let wait = self.count.checked_sub(1).map_or(0, |count| RETRY_WINDOWS.0 << (2 * count));
         self.retry_at = self.retry_at.min(now + wait);
+    }
+
+    /// Whether the winner of a first trial is much slower right afterwards. A burst allowance must
+    /// then have ended during the trial.
+    pub(super) fn is_refuted_by(&self, window: &Window, now: u64) -> bool {
+        self.count == 0
+            && now <= self.at + CHANGE_WINDOWS
+            && window.latency_ns() > 4.0 * self.winner.latency_ns()
+            && window.throughput() < 0.9 * self.winner.throughput()
     }
 
     pub(super) fn on_window(&mut self, recent: &Window, is_overloaded: bool) {

@@ -194,6 +194,11 @@ impl WritePolicy {
         let is_overloaded = recent.is_saturated() && !has_caught_up;
         for defeat in self.defeats.iter_mut().flatten() {
             defeat.on_window(&recent, is_overloaded);
+            let refutes = |one: &&Window| defeat.is_refuted_by(one, self.windows);
+            if self.recent.iter().rev().take_while(refutes).count() >= 2 {
+                defeat.retry_at = self.windows;
+                self.recent.drain(..self.recent.len() - 2);
+            }
         }
         if self.recent.len() < MEASURED_WINDOWS || !recent.is_saturated() {
             return;

@@ -89,6 +89,22 @@ fn new_broker_meets_its_schedule_on_a_cloud_volume_with_few_and_with_many_partit
 }
 
 #[test]
+fn first_trial_is_repeated_at_once_if_a_burst_allowance_ends_during_it() {
+    for burst_ms in [120, 160, 200, 240] {
+        let (iops, bytes_per_s) = (GP3.iops / 5, GP3.bytes_per_s / 5);
+        let speed = Speed {
+            latency_ns: 5_000_000,
+            iops,
+            bytes_per_s,
+            burst_ns: burst_ms * 1_000_000,
+            ..GP3
+        };
+        let found = on(speed, Load { bytes_per_s: 20.4e6, ..README }, Broker::default(), 300);
+        assert!(found.latency_ms[0] < 100.0, "{burst_ms} ms: {found:?}");
+    }
+}
+
+#[test]
 fn trials_do_not_delay_a_load_that_only_just_exceeds_the_bandwidth_of_the_journal() {
     let found = on(GP3, Load { bytes_per_s: 70e6, ..README }, Broker::default(), 1_500);
     assert!(found.latency_ms[1] < 40.0, "{found:?}");
