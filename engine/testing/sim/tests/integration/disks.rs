@@ -68,6 +68,14 @@ fn light_load_has_no_limit_and_the_usual_latency_after_flushes_become_slow() {
 }
 
 #[test]
+fn policy_changes_nothing_on_a_disk_that_keeps_up() {
+    let fast = Speed { flush_ns: 0, bytes_per_s: 2 << 30, ..SSD };
+    let [policy, fixed] = [None, Some(Mode::Balanced)]
+        .map(|mode| on(fast, README, Broker { mode, ..Broker::default() }, 200));
+    assert_eq!((policy.iops, policy.latency_ms), (fixed.iops, fixed.latency_ms));
+}
+
+#[test]
 fn policy_changes_nothing_on_a_disk_that_keeps_up_despite_slow_spells() {
     let fast = Speed { flush_ns: 0, bytes_per_s: 2 << 30, ..SSD };
     let slow = Speed { latency_ns: 2_000_000, ..fast };
