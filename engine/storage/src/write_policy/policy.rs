@@ -246,7 +246,9 @@ impl WritePolicy {
                 Mode::Balanced => is_saturated || is_measured,
                 Mode::Journal => is_saturated || is_always(Window::is_busy),
                 Mode::Segment => {
-                    is_saturated
+                    // Without a queue, the journal may still be using a burst allowance.
+                    let has_queue = self.disk.is_queueing(&baseline);
+                    is_saturated && (is_measured || is_urgent && has_queue)
                         || is_always(Window::is_never_idle) && self.disk.is_queueing(&recent)
                 }
                 Mode::Paced => slow == MEASURED_WINDOWS,
