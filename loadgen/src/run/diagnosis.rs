@@ -9,7 +9,7 @@ use crate::run::measurements::Measurements;
 use crate::verdict::reason::Cause;
 use crate::verdict::result::{Diagnosis, Limit, OwnLimit, RunResult};
 use crate::workers::producer::ProducerOutcome;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The next run offers this fraction of the rate that was acknowledged.
 const HEADROOM: f64 = 0.8;
@@ -32,6 +32,7 @@ pub(super) fn diagnose(
     let (limit, explanation) = (result.is_limited_by_quota())
         .then(|| (Limit::Quota, "a quota. The cluster throttled the clients.".to_owned()))
         .or_else(|| reported_disk(&found.broker_limits.disk))
+        .or_else(|| storage_errors(&result.error_codes))
         .or_else(|| cpu(found, result))
         .or_else(|| slow_writes(found, result).filter(|_| cause == Cause::RateNotReached))
         .or_else(|| in_flight(found, result, full_share))
@@ -47,6 +48,12 @@ fn reported_disk(samples: &[Option<&str>]) -> Option<Finding> {
     let (some, all) = (limited.len(), samples.len());
     let text = format!("the disk ({name}). The broker reported it in {some} of {all} samples.");
     (2 * some >= all).then_some((Limit::Disk, text))
+}
+
+fn storage_errors(codes: &BTreeMap<String, u64>) -> Option<Finding> {
+    let has = |source: &str| codes.contains_key(&format!("{source}.KAFKA_STORAGE_ERROR"));
+    let text = "the disk. It was full or failed (KAFKA_STORAGE_ERROR); check it first.";
+    (has("produce") || has("produce_retry")).then(|| (Limit::Disk, text.to_owned()))
 }
 
 fn cpu(found: &Measurements<'_>, result: &RunResult) -> Option<Finding> {
@@ -155,4 +162,23 @@ fn arguments(args: &Args, (option, value): (&str, String)) -> Vec<String> {
     flags.retain(|flag| !(sets(flag, option) || option == "rate" && sets(flag, "rate-profile")));
     flags.push(format!("--{option}={value}"));
     flags
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verdict::error_codes::{RETRIED, count};
+    use model::ErrorCode;
+
+    #[test]
+    fn only_storage_errors_point_to_the_disk() {
+        for prefix in ["", RETRIED] {
+            let limits =
+                [ErrorCode::KafkaStorageError, ErrorCode::NotEnoughReplicas].map(|error| {
+                    let errors = [(format!("{prefix}{}", error.name()), 1)].into();
+                    storage_errors(&count(&errors, &BTreeMap::new())).map(|(limit, _)| limit)
+                });
+            assert_eq!(limits, [Some(Limit::Disk), None]);
+        }
+    }
 }
