@@ -67,6 +67,8 @@ pub(super) struct DiskProfile {
     /// For the same rates, the last value, and the mean relative change when the size of the
     /// operations changed.
     changes: [(f64, f64); 2],
+    /// The mean latency and size of the recent large writes.
+    large_write: Option<(u64, u64)>,
 }
 
 /// The bytes and the operations per second. A durable segment write also commits metadata.
@@ -78,6 +80,10 @@ impl DiskProfile {
     /// Records a write and its window. Writes that a queue does not explain replace the fastest ones.
     pub(super) fn on_write(&mut self, write: &Write, window: &Window) {
         self.fastest.on_write(write);
+        if write.bytes >= LARGE_GROUP_BYTES / 2 {
+            let (ns, bytes) = self.large_write.unwrap_or((write.latency_ns(), write.bytes));
+            self.large_write = Some((ns.midpoint(write.latency_ns()), bytes.midpoint(write.bytes)));
+        }
         if write.is_durable() && write.latency_ns() <= PROMPT_NS.max(2 * self.durable_ns()) {
             self.slow_spell = Default::default();
             return;
@@ -160,9 +166,16 @@ impl DiskProfile {
         let is_queueing = window.durable_ns() > 3 * self.durable_ns();
         let group_bytes = window.flushed_bytes() / (window.frames + window.synced_writes).max(1);
         let [bytes_per_s, per_s] = rates(window);
+        // If small groups are written one by one, the large writes show what larger ones would cost.
+        let can_grow = window.is_serial() && group_bytes < LARGE_GROUP_BYTES / 2;
+        let large = self.large_write.filter(|_| can_grow);
+        let is_capped =
+            |(ns, bytes): (u64, u64)| bytes as f64 * 1e9 < 1.2 * bytes_per_s * ns as f64;
         match limit {
             // Group commit keeps the disk flushing under any load, but small groups can still grow.
             Limit::Flushes => (is_queueing || group_bytes > LARGE_GROUP_BYTES).then_some(limit),
+            _ if large.is_some_and(|(ns, _)| ns < window.durable_ns() / 4 * 5) => None,
+            _ if large.is_some_and(is_capped) => Some(Limit::Bandwidth),
             // The rate that the disk caps is the steadier one. A burst can have raised the peaks.
             _ if 1.5 * operations + CLEAR_CHANGE < bytes => Some(Limit::Iops),
             _ if bytes_per_s >= 1.2 * BYTES_PER_OPERATION * per_s => Some(Limit::Bandwidth),

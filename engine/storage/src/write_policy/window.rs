@@ -201,6 +201,12 @@ impl Window {
         self.busy_ns > self.elapsed_ns / 5 * 4 && self.latency_ns() >= PROMPT_NS as f64 / 2.0
     }
 
+    /// Whether most writes were durable ones, and those rarely overlapped.
+    pub(super) fn is_serial(&self) -> bool {
+        self.frames + self.synced_writes > self.writes / 2
+            && self.durable_ns < self.elapsed_ns / 2 * 3
+    }
+
     /// Whether the disk had little more than one small frame to write at a time.
     pub(super) fn is_light(&self) -> bool {
         self.frames > self.writes / 8 * 7

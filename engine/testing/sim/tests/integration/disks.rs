@@ -40,6 +40,12 @@ fn policy_names_the_limit_of_a_saturated_disk_and_none_of_a_lightly_loaded_one()
     let overload = Load { bytes_per_s: f64::INFINITY, ..README };
     for (speed, load, mib, limit) in [
         (GP3, overload, 400, Some(Limit::Bandwidth)),
+        (
+            Speed { bytes_per_s: 5_000_000, ..GP3 },
+            Load { partitions: 1, batches: 1, in_flight: 5, ..README },
+            30,
+            Some(Limit::Bandwidth),
+        ),
         (SSD, overload, 300, Some(Limit::Flushes)),
         (
             Speed { iops: 200, ..GP3 },
@@ -52,6 +58,22 @@ fn policy_names_the_limit_of_a_saturated_disk_and_none_of_a_lightly_loaded_one()
         (Speed { iops: 100, bytes_per_s: 1 << 30, ..GP3 }, overload, 150, Some(Limit::Iops)),
     ] {
         assert_eq!(on(speed, load, Broker::default(), mib).limit, limit, "{speed:?} {load:?}");
+    }
+}
+
+#[test]
+fn policy_names_no_limit_if_more_requests_in_flight_would_raise_the_throughput() {
+    for (latency_ns, in_flight) in
+        [(3_000_000, 4), (10_000_000, 5), (10_000_000, 10), (40_000_000, 5)]
+    {
+        let load = Load { partitions: 1, batches: 1, in_flight, ..README };
+        let slow = Speed { latency_ns, ..GP3 };
+        for first in [GP3, slow] {
+            let phases = [(first, load), (slow, load), (slow, Load { in_flight: 40, ..load })];
+            let found = measure(Broker::default(), &phases, 30 << 20);
+            assert!(found[2].bytes_per_s > 1.5 * found[1].bytes_per_s, "{found:?}");
+            assert_eq!(found[1].limit, None, "{first:?} {slow:?} {load:?}");
+        }
     }
 }
 
