@@ -5,8 +5,8 @@
 //! `LOST`. It does so if only that replica is offline, if it cannot be repaired, or if it leads on
 //! a slow or full disk.
 
-use crate::cluster::controllers;
-use crate::partitions::hosted_partition::Host;
+use crate::cluster::{controllers, peers};
+use crate::partitions::hosted_partition::{Host, HostedPartition};
 use crate::shard::partition_watch::PartitionWatch;
 use crate::shard::shard::Shard;
 use client::ClientError;
@@ -133,13 +133,36 @@ fn avoids_leading(topic: &TopicImage, placed: &PartitionImage, me: BrokerId) -> 
     placed.leader == me && has_heir && others().count() >= topic.in_sync_min
 }
 
+/// Whether this replica is reported as lost, and its partition has no leader and no record on any
+/// replica. Electing it then truncates nothing, even if its disk was replaced.
+async fn is_lost_and_unused(
+    shard: &Shard,
+    image: &MetadataImage,
+    hosted: &HostedPartition,
+) -> bool {
+    let (id, me) = (hosted.id, shard.node.id());
+    let placed = image.by_id.get(&id.topic_id).and_then(|topic| topic.placed(id.partition.0));
+    let waits =
+        |one: &&PartitionImage| one.leader == NO_LEADER && one.directory_on(me) == Some(LOST);
+    let Some(placed) = placed.filter(waits).filter(|_| hosted.log.log_end().0 == 0) else {
+        return false;
+    };
+    for other in placed.replicas.iter().filter(|other| **other != me) {
+        if peers::follower_end_of(shard, *other, id).await != Ok(0) {
+            return false;
+        }
+    }
+    placed.replicas.len() > 1
+}
+
 /// Returns the replicas whose directory differs from the metadata, with the directory to report.
 /// All others are removed from `candidates`.
 ///
 /// No directory is reported for a partition without a leader, because an empty replica on a
 /// replaced disk would then become electable. The exception is a replica that was reported as lost:
-/// it is reported again if it has records, if the controller does not count on it, or if it is in
-/// the ISR or the ELR of a cluster with ELR, from which a replaced disk would have removed it.
+/// it is reported again if it has records, if no replica has any, if the controller does not count
+/// on it, or if it is in the ISR or the ELR of a cluster with ELR, from which a replaced disk would
+/// have removed it.
 async fn changed_assignments(
     shard: &Shard,
     image: &MetadataImage,
@@ -150,7 +173,7 @@ async fn changed_assignments(
         return Vec::new();
     }
     let me = shard.node.id();
-    let is_at = |hosted: &Rc<crate::partitions::hosted_partition::HostedPartition>| {
+    let is_at = |hosted: &HostedPartition, is_unused: bool| {
         let directory = hosted.log.home().id();
         let topic = image.by_id.get(&hosted.id.topic_id)?;
         let placed = topic.placed(hosted.id.partition.0)?;
@@ -179,8 +202,8 @@ async fn changed_assignments(
         let is_counted_on = counted_on.iter().any(|ids| ids.contains(&me));
         let has_elr = image.features.0.get(ELIGIBLE_LEADERS).is_some_and(|level| *level > 0);
         let is_whole = has_elr && (placed.in_sync.contains(&me) || placed.eligible.contains(&me));
-        let is_back =
-            assigned == Some(LOST) && (hosted.log.log_end().0 > 0 || !is_counted_on || is_whole);
+        let is_back = assigned == Some(LOST)
+            && (hosted.log.log_end().0 > 0 || is_unused || !is_counted_on || is_whole);
         let is_assigned = assigned == Some(directory);
         (!is_assigned && (placed.leader != NO_LEADER || is_back)).then_some((hosted.id, directory))
     };
@@ -188,7 +211,12 @@ async fn changed_assignments(
     while moved.len() < ASSIGNMENTS_PER_REQUEST
         && let Some(id) = candidates.pop_first()
     {
-        moved.extend(shard.replica(id).as_ref().and_then(is_at));
+        if let Some(hosted) = shard.replica(id) {
+            moved.extend(match is_at(&hosted, false) {
+                None if is_lost_and_unused(shard, image, &hosted).await => is_at(&hosted, true),
+                changed => changed,
+            });
+        }
         slice.yield_if_over().await;
     }
     candidates.extend(moved.iter().map(|(id, _)| *id));

@@ -184,6 +184,18 @@ pub(crate) async fn local_start_of(
     list_offset(shard, broker, id, (ANY_REPLICA, EARLIEST_LOCAL)).await
 }
 
+/// The log end offset of a replica that does not lead.
+///
+/// # Errors
+/// The broker has no replica, or does not respond.
+pub(crate) async fn follower_end_of(
+    shard: &Shard,
+    broker: BrokerId,
+    id: TopicPartition,
+) -> Result<i64, ErrorCode> {
+    list_offset(shard, broker, id, (ANY_REPLICA, LATEST)).await
+}
+
 async fn list_offset(
     shard: &Shard,
     broker: BrokerId,

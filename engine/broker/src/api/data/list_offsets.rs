@@ -79,6 +79,7 @@ pub(crate) async fn handle(
             let known =
                 image.topic(&topic.name).and_then(|t| t.partition(requested.partition_index));
             let index = requested.partition_index;
+            let asks_log_end = asks_any_replica && requested.timestamp == LATEST;
             let mut response = match known {
                 Some(id) if asks_any_replica && requested.timestamp == EARLIEST_LOCAL => {
                     held.inspect_replica(id, local_start).await.unwrap_or_else(refused)
@@ -87,7 +88,12 @@ pub(crate) async fn handle(
                     let found = held.at_owner(id, move |tiers, hosted| async move {
                         look_up_until(&tiers, &hosted, requested, reader, deadline).await
                     });
-                    found.await.unwrap_or_else(refused)
+                    match found.await {
+                        Err(ErrorCode::NotLeaderOrFollower) if asks_log_end => {
+                            held.inspect_replica(id, log_end).await.unwrap_or_else(refused)
+                        }
+                        found => found.unwrap_or_else(refused),
+                    }
                 }
                 None => refused(ErrorCode::UnknownTopicOrPartition),
             };
@@ -118,6 +124,10 @@ fn local_start(hosted: &HostedPartition) -> ListOffsetsPartitionResponse {
     let start = hosted.log.log_start().max(hosted.log_start());
     let leader_epoch = hosted.log.epoch_of(start);
     ListOffsetsPartitionResponse { offset: start.0, leader_epoch, ..Default::default() }
+}
+
+fn log_end(hosted: &HostedPartition) -> ListOffsetsPartitionResponse {
+    ListOffsetsPartitionResponse { offset: hosted.log.log_end().0, ..Default::default() }
 }
 
 /// Replaces an error code that clients of this version do not understand.
