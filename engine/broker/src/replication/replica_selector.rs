@@ -30,11 +30,13 @@ pub(crate) fn preferred_read_replica(
 /// # Errors
 /// The epochs differ, or the offset is outside the log. An offset beyond the log end gets
 /// OFFSET_NOT_AVAILABLE, so that the consumer returns to the leader and does not reset its
-/// position.
+/// position. A consumer without a leader epoch notices no leader change, so a follower outside the
+/// ISR rejects it at `readable_end`, where it would otherwise wait for records that others have.
 pub(crate) fn check_follower(
     shard: &Shard,
     hosted: &HostedPartition,
     from: Offset,
+    readable_end: Offset,
     current_leader_epoch: Option<LeaderEpoch>,
 ) -> Result<(), ErrorCode> {
     let image = shard.image();
@@ -43,6 +45,9 @@ pub(crate) fn check_follower(
     match current_leader_epoch {
         Some(epoch) if epoch < placed.leader_epoch => Err(ErrorCode::FencedLeaderEpoch),
         Some(epoch) if epoch > placed.leader_epoch => Err(ErrorCode::UnknownLeaderEpoch),
+        None if from >= readable_end && !placed.in_sync.contains(&shard.node.id()) => {
+            Err(ErrorCode::NotLeaderOrFollower)
+        }
         _ if from > hosted.log.log_end() => Err(ErrorCode::OffsetNotAvailable),
         _ if from < hosted.log_start() => Err(ErrorCode::OffsetOutOfRange),
         _ => Ok(()),

@@ -478,7 +478,8 @@ fn check_partition(
             Err(NotLeaderOrFollower)
         }
         None if hosted.role() == Role::Follower => {
-            replica_selector::check_follower(shard, hosted, from, epoch)
+            let end = readable_end.unwrap_or(from);
+            replica_selector::check_follower(shard, hosted, from, end, epoch)
         }
         // During a deletion the log start offset rises at once, but `leader` is updated only after
         // the files are removed.
