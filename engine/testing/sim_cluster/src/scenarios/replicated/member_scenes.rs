@@ -634,6 +634,68 @@ fn batches_after_one_dropped_by_full_disk_get_the_same_error() {
 }
 
 #[test]
+fn consumer_without_leader_epoch_leaves_a_follower_outside_the_isr() {
+    let mut run = calm();
+    let errors = |run: &mut Run| {
+        [0, 1].map(|from| {
+            let mut follower = run.peer_of(2);
+            run.run_client(async move |_| {
+                follower.fetch_with_epoch(WIDE, None, &[(0, from)], false, 100, 0).await.unwrap()[0]
+                    .error
+            })
+        })
+    };
+    assert_eq!(send_numbered(&mut run, 1, 1, 0), ErrorCode::None);
+    run.wait_until_stable(Duration::from_millis(600));
+    assert_eq!(errors(&mut run), [ErrorCode::None; 2]);
+    run.world.set_partitioned(run.members[0].machine, run.members[1].machine, true);
+    run.run_client(async |mut leaders| leaders.produce(WIDE, 0, 1, &one_record(7)).await.unwrap());
+    run.world.run_for(Duration::from_secs(3));
+    assert_eq!(errors(&mut run), [ErrorCode::None, ErrorCode::NotLeaderOrFollower]);
+}
+
+/// A topic with `min.insync.replicas=1`, so that no replica outside the ISR is eligible.
+const NO_ELR: &str = TOPICS[1].0;
+
+/// Leaves broker 1 as the last ISR member of a partition while its replica is reported as lost, and
+/// restarts the brokers. Returns the partition's leader.
+fn leader_after_last_replica_was_lost(
+    mut run: Run,
+    change: impl FnOnce(&Disk),
+) -> Option<BrokerId> {
+    for broker in [1, 2] {
+        run.world.kill(run.members[broker].machine);
+    }
+    run.world.run_for(Duration::from_secs(2));
+    run.world.kill(run.members[0].machine);
+    let partitions = vec![AssignedPartition { partition_index: 0 }];
+    let topics = vec![AssignedTopic { topic_id: TopicId::from_random([2; 16]), partitions }];
+    let directories = vec![AssignedDirectory { id: wire::metadata_records::LOST, topics }];
+    let broker_epoch = run.model().cluster.brokers[&BrokerId(1)].epoch;
+    run.model().assign(&AssignReplicasToDirsRequest { broker_id: 1, broker_epoch, directories });
+    run.world.run_for(Duration::from_secs(2));
+    change(&run.members[0].disk);
+    (1..=3).for_each(|broker| run.start(broker));
+    run.world.run_for(Duration::from_secs(15));
+    assert!(run.all_brokers_active());
+    run.model().leader_of(NO_ELR, 0).filter(|leader| leader.0 >= 0)
+}
+
+#[test]
+fn lost_replica_of_an_empty_partition_leads_again() {
+    assert_eq!(leader_after_last_replica_was_lost(calm(), |_| ()), Some(BrokerId(1)));
+}
+
+#[test]
+fn lost_replica_on_a_new_disk_does_not_lead_replicas_with_records() {
+    let mut run = calm();
+    run.run_client(async |mut leaders| {
+        leaders.produce(NO_ELR, 0, -1, &one_record(7)).await.unwrap()
+    });
+    assert_eq!(leader_after_last_replica_was_lost(run, |disk| disk.lose(Path::new("/data"))), None);
+}
+
+#[test]
 fn batches_after_one_rejected_without_coordinator_get_the_same_error() {
     let mut run = calm();
     assert!(run.model().create_on(&[3], "__transaction_state", 1, 1, 1));
