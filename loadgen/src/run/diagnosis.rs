@@ -27,6 +27,7 @@ pub(super) fn diagnose(
     let causes = [Cause::RateNotReached, Cause::OwnLimit, Cause::NoSteadyState];
     let cause = causes.into_iter().find(|cause| result.reason(*cause).is_some())?;
     let full_share = produced.pace.window_full_ns as f64 / 1e9 / result.measured_s;
+    let has_gauge = !found.broker_limits.disk.is_empty();
     // A cause precedes its symptoms: a lack of CPU lengthens the writes that the broker times, and
     // every other limit fills the requests in flight.
     let (limit, explanation) = (result.is_limited_by_quota())
@@ -34,8 +35,8 @@ pub(super) fn diagnose(
         .or_else(|| reported_disk(&found.broker_limits.disk))
         .or_else(|| storage_errors(&result.error_codes))
         .or_else(|| cpu(found, result))
-        .or_else(|| slow_writes(found, result).filter(|_| cause == Cause::RateNotReached))
-        .or_else(|| in_flight(found, result, full_share))
+        .or_else(|| slow_writes(result).filter(|_| !has_gauge && cause == Cause::RateNotReached))
+        .or_else(|| in_flight(result, has_gauge, full_share))
         .unwrap_or_else(|| unknown(found, result, cause));
     let next_arguments = arguments(found.args, remedy(found.args, result, cause, limit));
     Some(Diagnosis { limit, explanation, next_arguments })
@@ -76,29 +77,28 @@ fn cpu(found: &Measurements<'_>, result: &RunResult) -> Option<Finding> {
     (broker + own >= SATURATED * cores as f64).then_some((limit, text))
 }
 
-/// The evidence of the stage latencies, for a broker that does not report its disk's limit.
-fn slow_writes(found: &Measurements<'_>, result: &RunResult) -> Option<Finding> {
+/// The evidence of the stage latencies that requests mostly wait for the broker's writes.
+fn slow_writes(result: &RunResult) -> Option<Finding> {
     let stages = result.broker_stages.iter().filter(|one| ["sync", "write"].contains(&&*one.stage));
     let write_ms = stages.max_by_key(|one| one.latency.count)?.latency.mean_ms?;
     let service_ms = result.latency.service.mean_ms?;
     let text =
         format!("the disk. A mean write took {write_ms:.1} ms, and a request {service_ms:.1} ms.");
-    (found.broker_limits.disk.is_empty() && write_ms >= WRITE_SHARE_MIN * service_ms)
-        .then_some((Limit::Disk, text))
+    (write_ms >= WRITE_SHARE_MIN * service_ms).then_some((Limit::Disk, text))
 }
 
 fn is_disturbed(result: &RunResult) -> bool {
     !result.faults.is_empty() || result.failed_records + result.batches.retries > 0
 }
 
-fn in_flight(found: &Measurements<'_>, result: &RunResult, full_share: f64) -> Option<Finding> {
+fn in_flight(result: &RunResult, has_gauge: bool, full_share: f64) -> Option<Finding> {
     if result.own_limit == Some(OwnLimit::BufferMemory) {
         let text = "the requests in flight. They filled --buffer-memory.";
         return Some((Limit::BufferMemory, text.to_owned()));
     }
-    // An embedded broker has no network, and its gauge has ruled out the disk.
+    // The requests do not wait for a network, and the gauge shows that the disk could take more.
     let is_only_candidate =
-        result.embedded && !found.broker_limits.disk.is_empty() && !is_disturbed(result);
+        (result.embedded || slow_writes(result).is_some()) && has_gauge && !is_disturbed(result);
     let is_limit = result.own_limit == Some(OwnLimit::InFlightRequests)
         || is_only_candidate && full_share > FULL_SHARE;
     let percent = full_share * 100.0;

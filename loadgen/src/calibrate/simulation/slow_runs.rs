@@ -114,3 +114,17 @@ fn slow_run_names_the_limit_that_the_evidence_shows_and_its_next_command_passes(
         assert_eq!(again.exit_code, 0, "{line}: {}", again.runs[0].0["invalid"]);
     }
 }
+
+#[test]
+fn requests_in_flight_are_the_limit_if_they_wait_for_a_disk_that_could_take_more() {
+    for (sync_s, limit) in [(0.001, "unknown"), (0.5, "in_flight_requests")] {
+        let mut scenario = Scenario { consumers: 0, duration: 6.0, ..Scenario::plain() };
+        (scenario.max_in_flight, scenario.other_flags) = (3, "--batch-size 800".to_owned());
+        scenario.cluster.produce_bandwidth = Some(7000.0);
+        scenario.cluster.metrics =
+            Some(Metrics { write_limit: Some(""), shard_utilization: 0.3, sync_s });
+        let flags = format!("--rate 100 --broker-metrics {}", server(0).replace("9092", "9100"));
+        let ended = simulate(1, &command(&flags), &scenario, from_ref(&scenario.cluster));
+        assert_eq!(ended.runs[0].0["diagnosis"]["limit"], limit);
+    }
+}
