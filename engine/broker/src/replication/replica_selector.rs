@@ -36,7 +36,7 @@ pub(crate) fn check_follower(
     shard: &Shard,
     hosted: &HostedPartition,
     from: Offset,
-    readable_end: Offset,
+    readable_end: Option<Offset>,
     current_leader_epoch: Option<LeaderEpoch>,
 ) -> Result<(), ErrorCode> {
     let image = shard.image();
@@ -45,7 +45,7 @@ pub(crate) fn check_follower(
     match current_leader_epoch {
         Some(epoch) if epoch < placed.leader_epoch => Err(ErrorCode::FencedLeaderEpoch),
         Some(epoch) if epoch > placed.leader_epoch => Err(ErrorCode::UnknownLeaderEpoch),
-        None if from >= readable_end && !placed.in_sync.contains(&shard.node.id()) => {
+        None if Some(from) >= readable_end && !placed.in_sync.contains(&shard.node.id()) => {
             Err(ErrorCode::NotLeaderOrFollower)
         }
         _ if from > hosted.log.log_end() => Err(ErrorCode::OffsetNotAvailable),

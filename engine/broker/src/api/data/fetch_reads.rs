@@ -478,8 +478,7 @@ fn check_partition(
             Err(NotLeaderOrFollower)
         }
         None if hosted.role() == Role::Follower => {
-            let end = readable_end.unwrap_or(from);
-            replica_selector::check_follower(shard, hosted, from, end, epoch)
+            replica_selector::check_follower(shard, hosted, from, readable_end.ok(), epoch)
         }
         // During a deletion the log start offset rises at once, but `leader` is updated only after
         // the files are removed.

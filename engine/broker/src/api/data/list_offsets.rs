@@ -61,26 +61,21 @@ pub(crate) async fn handle(
         }
         let mut partitions = Vec::new();
         for requested in topic.partitions {
-            let key = (number, requested.partition_index);
+            let partition_index = requested.partition_index;
+            let key = (number, partition_index);
             if repeated.contains(&key) {
                 if reported.insert(key) {
                     let refused = refused(ErrorCode::InvalidRequest);
-                    let partition_index = requested.partition_index;
                     partitions.push(ListOffsetsPartitionResponse { partition_index, ..refused });
                 }
                 continue;
             }
-            if requested.timestamp < oldest_sentinel(request.version) {
-                let partition_index = requested.partition_index;
-                let refused = refused(ErrorCode::UnsupportedVersion);
-                partitions.push(ListOffsetsPartitionResponse { partition_index, ..refused });
-                continue;
-            }
-            let known =
-                image.topic(&topic.name).and_then(|t| t.partition(requested.partition_index));
-            let index = requested.partition_index;
+            let known = image.topic(&topic.name).and_then(|t| t.partition(partition_index));
             let asks_log_end = asks_any_replica && requested.timestamp == LATEST;
             let mut response = match known {
+                _ if requested.timestamp < oldest_sentinel(request.version) => {
+                    refused(ErrorCode::UnsupportedVersion)
+                }
                 Some(id) if asks_any_replica && requested.timestamp == EARLIEST_LOCAL => {
                     held.inspect_replica(id, local_start).await.unwrap_or_else(refused)
                 }
@@ -97,7 +92,7 @@ pub(crate) async fn handle(
                 }
                 None => refused(ErrorCode::UnknownTopicOrPartition),
             };
-            response.partition_index = index;
+            response.partition_index = partition_index;
             partitions.push(downgrade_error(request.version, response));
         }
         // A topic is omitted if it lists no partitions, or only duplicates that were already
