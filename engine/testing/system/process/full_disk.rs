@@ -64,7 +64,8 @@ fn a_combined_node_starts_deletes_a_topic_and_shortens_retention_on_a_full_disk(
 #[test]
 fn many_small_partitions_take_little_more_space_than_their_records() {
     let (dir, partitions) = (temporary(), 200);
-    let broker = serve(dir.path(), &["--weir.shards=1"]).start();
+    // With a journal, many of these partitions would have no segment yet.
+    let broker = serve(dir.path(), &["--weir.shards=1", "--weir.journal.bytes=0"]).start();
     let mut client = broker.client();
     client.create("t", partitions);
     let records = batch(1, 20_000);
