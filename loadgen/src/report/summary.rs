@@ -2,6 +2,7 @@
 
 use crate::numbers::{counted, or_dash, thousands};
 use crate::options::args::default_producers;
+use crate::verdict::error_codes::has_storage_error;
 use crate::verdict::reason::Cause;
 use crate::verdict::result::{FaultFound, Objective, Outcome, Product, RunResult, ThrottleFound};
 
@@ -259,7 +260,7 @@ fn shortfall(result: &RunResult) -> Option<String> {
         String::new()
     } else if result.failed_records > 0 {
         format!(" {} failed; see the errors.", counted(result.failed_records as f64, "record"))
-    } else if result.faults.is_empty() {
+    } else if result.faults.is_empty() && !has_storage_error(&result.error_codes) {
         " Lower --rate, or run loadgen search to find the highest sustainable rate.".to_owned()
     } else {
         String::new()
@@ -567,5 +568,15 @@ mod tests {
         let throttled = texts(&result);
         assert!(throttled.contains("A quota limited") && throttled.contains("9 produce requests"));
         assert!(!throttled.contains("Lower --rate"), "{throttled}");
+    }
+
+    #[test]
+    fn run_on_a_full_disk_is_not_advised_to_lower_its_rate() {
+        let mut result = RunResult::example();
+        (result.exit_code, result.bottleneck) = (4, Some("cluster".to_owned()));
+        result.invalid = vec![Cause::RateNotReached.with("")];
+        result.error_codes.insert("produce_retry.KAFKA_STORAGE_ERROR".to_owned(), 1);
+        let text = texts(&result);
+        assert!(text.contains("records/s offered") && !text.contains("Lower --rate"), "{text}");
     }
 }

@@ -6,9 +6,11 @@ use crate::options::args::Args;
 use crate::options::given;
 use crate::run::limits::{FULL_SHARE, SATURATED};
 use crate::run::measurements::Measurements;
+use crate::verdict::error_codes::has_storage_error;
 use crate::verdict::reason::Cause;
 use crate::verdict::result::{Diagnosis, Limit, OwnLimit, RunResult};
 use crate::workers::producer::ProducerOutcome;
+use crate::workers::sender::{UNANSWERED, UNSENT};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The next run offers this fraction of the rate that was acknowledged.
@@ -26,7 +28,6 @@ pub(super) fn diagnose(
 ) -> Option<Diagnosis> {
     let causes = [Cause::RateNotReached, Cause::OwnLimit, Cause::NoSteadyState];
     let cause = causes.into_iter().find(|cause| result.reason(*cause).is_some())?;
-    let full_share = produced.pace.window_full_ns as f64 / 1e9 / result.measured_s;
     let has_gauge = !found.broker_limits.disk.is_empty();
     // A cause precedes its symptoms: a lack of CPU lengthens the writes that the broker times, and
     // every other limit fills the requests in flight.
@@ -36,8 +37,8 @@ pub(super) fn diagnose(
         .or_else(|| storage_errors(&result.error_codes))
         .or_else(|| cpu(found, result))
         .or_else(|| slow_writes(result).filter(|_| !has_gauge && cause == Cause::RateNotReached))
-        .or_else(|| in_flight(result, has_gauge, full_share))
-        .unwrap_or_else(|| unknown(found, result, cause));
+        .or_else(|| in_flight(produced, result, has_gauge))
+        .unwrap_or_else(|| unknown(found, cause, is_disturbed(produced, result)));
     let next_arguments = arguments(found.args, remedy(found.args, result, cause, limit));
     Some(Diagnosis { limit, explanation, next_arguments })
 }
@@ -52,9 +53,8 @@ fn reported_disk(samples: &[Option<&str>]) -> Option<Finding> {
 }
 
 fn storage_errors(codes: &BTreeMap<String, u64>) -> Option<Finding> {
-    let has = |source: &str| codes.contains_key(&format!("{source}.KAFKA_STORAGE_ERROR"));
     let text = "the disk. It was full or failed (KAFKA_STORAGE_ERROR); check it first.";
-    (has("produce") || has("produce_retry")).then(|| (Limit::Disk, text.to_owned()))
+    has_storage_error(codes).then(|| (Limit::Disk, text.to_owned()))
 }
 
 fn cpu(found: &Measurements<'_>, result: &RunResult) -> Option<Finding> {
@@ -87,18 +87,24 @@ fn slow_writes(result: &RunResult) -> Option<Finding> {
     (write_ms >= WRITE_SHARE_MIN * service_ms).then_some((Limit::Disk, text))
 }
 
-fn is_disturbed(result: &RunResult) -> bool {
-    !result.faults.is_empty() || result.failed_records + result.batches.retries > 0
+/// Whether faults or errors may explain the shortfall. A backlog at the drain timeout is only a
+/// symptom, unless the cluster acknowledged nothing.
+fn is_disturbed(produced: &ProducerOutcome, result: &RunResult) -> bool {
+    let is_backlog = produced.acked_in_window > 0
+        && produced.errors.keys().all(|error| error == UNANSWERED || error == UNSENT);
+    !result.faults.is_empty() || produced.retries > 0 || produced.failed > 0 && !is_backlog
 }
 
-fn in_flight(result: &RunResult, has_gauge: bool, full_share: f64) -> Option<Finding> {
+fn in_flight(produced: &ProducerOutcome, result: &RunResult, has_gauge: bool) -> Option<Finding> {
     if result.own_limit == Some(OwnLimit::BufferMemory) {
         let text = "the requests in flight. They filled --buffer-memory.";
         return Some((Limit::BufferMemory, text.to_owned()));
     }
     // The requests do not wait for a network, and the gauge shows that the disk could take more.
-    let is_only_candidate =
-        (result.embedded || slow_writes(result).is_some()) && has_gauge && !is_disturbed(result);
+    let is_only_candidate = (result.embedded || slow_writes(result).is_some())
+        && has_gauge
+        && !is_disturbed(produced, result);
+    let full_share = produced.pace.window_full_ns as f64 / 1e9 / result.measured_s;
     let is_limit = result.own_limit == Some(OwnLimit::InFlightRequests)
         || is_only_candidate && full_share > FULL_SHARE;
     let percent = full_share * 100.0;
@@ -107,10 +113,10 @@ fn in_flight(result: &RunResult, has_gauge: bool, full_share: f64) -> Option<Fin
     is_limit.then_some((Limit::InFlightRequests, text))
 }
 
-fn unknown(found: &Measurements<'_>, result: &RunResult, cause: Cause) -> Finding {
+fn unknown(found: &Measurements<'_>, cause: Cause, is_disturbed: bool) -> Finding {
     let why = if cause == Cause::NoSteadyState {
         "The cluster fell behind during the warm-up, and kept up later."
-    } else if is_disturbed(result) {
+    } else if is_disturbed {
         "The faults or errors above may explain the shortfall."
     } else if found.target.metrics().is_none() {
         "loadgen sees a Weir broker's disk only with --broker-metrics."

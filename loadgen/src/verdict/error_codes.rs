@@ -35,6 +35,12 @@ pub(crate) fn count(
     codes
 }
 
+/// Whether a producer found a broker's disk full or failed.
+pub(crate) fn has_storage_error(codes: &BTreeMap<String, u64>) -> bool {
+    let has = |source: &str| codes.contains_key(&format!("{source}.KAFKA_STORAGE_ERROR"));
+    has("produce") || has("produce_retry")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -117,9 +117,13 @@ fn slow_run_names_the_limit_that_the_evidence_shows_and_its_next_command_passes(
 
 #[test]
 fn requests_in_flight_are_the_limit_if_they_wait_for_a_disk_that_could_take_more() {
-    for (sync_s, limit) in [(0.001, "unknown"), (0.5, "in_flight_requests")] {
+    let in_flight = "in_flight_requests";
+    for (sync_s, drain_s, limit) in
+        [(0.001, 30, "unknown"), (0.5, 30, in_flight), (0.5, 1, in_flight)]
+    {
         let mut scenario = Scenario { consumers: 0, duration: 6.0, ..Scenario::plain() };
-        (scenario.max_in_flight, scenario.other_flags) = (3, "--batch-size 800".to_owned());
+        (scenario.max_in_flight, scenario.other_flags) =
+            (3, format!("--batch-size 800 --drain-timeout {drain_s}s"));
         scenario.cluster.produce_bandwidth = Some(7000.0);
         scenario.cluster.metrics =
             Some(Metrics { write_limit: Some(""), shard_utilization: 0.3, sync_s });

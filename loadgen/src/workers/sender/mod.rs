@@ -34,6 +34,9 @@ pub(super) const RETRY: Duration = Duration::from_millis(100);
 const PARTITION_BACKOFF: Duration = Duration::from_millis(10);
 /// The interval at which a task that waits for responses checks whether the run has stopped.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The errors of the records that are in flight, and of those still queued, at the drain timeout.
+pub(crate) const UNANSWERED: &str = "no answer in time";
+pub(crate) const UNSENT: &str = "not sent in time";
 const NEVER: Nanos = Nanos(u64::MAX);
 
 struct InFlight {
@@ -442,9 +445,9 @@ impl BatchSender {
             }
             let requests: Vec<InFlight> = lane.in_flight.borrow_mut().drain(..).collect();
             for batch in requests.into_iter().flat_map(|request| request.batches) {
-                self.fail(batch, "no answer in time");
+                self.fail(batch, UNANSWERED);
             }
-            self.fail_unsent(lane, NEVER, "not sent in time");
+            self.fail_unsent(lane, NEVER, UNSENT);
         }
     }
 }
