@@ -1,6 +1,7 @@
 //! The best that a disk has recently done, from which follows what limits it when it is saturated.
 
-use super::window::{PROMPT_NS, Window, Write};
+use super::window::{FlushSize, PROMPT_NS, Window, Write};
+use model::limits::DISK_BLOCK_BYTES;
 
 /// Volumes are provisioned with about this bandwidth per operation. It decides between the two
 /// limits only if the peaks that the disk has reached do not.
@@ -33,26 +34,31 @@ impl Limit {
         [(Self::Bandwidth, "bandwidth"), (Self::Iops, "iops"), (Self::Flushes, "flushes")];
 }
 
-/// The latency and the size of the fastest durable write, and of the fastest other one.
+/// The latency and the size of the fastest durable write, and of the fastest other ones.
 #[derive(Clone, Copy, Debug, Default)]
 struct Fastest {
     durable: Option<(u64, u64)>,
-    unsynced: Option<(u64, u64)>,
+    /// One write for each `FlushSize`, because a small write says little about a large one.
+    unsynced: [Option<(u64, u64)>; FlushSize::Huge as usize + 1],
 }
 
 impl Fastest {
     fn on_write(&mut self, write: &Write) {
-        let fastest = if write.is_durable() { &mut self.durable } else { &mut self.unsynced };
-        let this = (write.latency_ns(), write.bytes.max(1));
+        let size = FlushSize::of(write.bytes.try_into().unwrap_or(u32::MAX)) as usize;
+        let fastest = if write.is_durable() { &mut self.durable } else { &mut self.unsynced[size] };
+        let this = (write.latency_ns(), write.bytes.max(DISK_BLOCK_BYTES as u64));
         *fastest = Some(fastest.unwrap_or(this).min(this));
+    }
+
+    /// The time in which the disk can write this number of bytes without an fsync.
+    fn writing_ns(&self, bytes: u64) -> Option<u64> {
+        self.unsynced.iter().flatten().map(|(ns, size)| ns * bytes.div_ceil(*size)).min()
     }
 
     /// The time of a durable write, if that is `factor` times as long as writing as many bytes.
     fn slow_flush_ns(&self, factor: u64) -> Option<u64> {
-        let ((durable_ns, bytes), (unsynced_ns, unsynced_bytes)) =
-            self.durable.zip(self.unsynced)?;
-        let writing_ns = unsynced_ns * bytes.div_ceil(unsynced_bytes);
-        (durable_ns > PROMPT_NS.max(factor * writing_ns)).then_some(durable_ns)
+        let (durable_ns, bytes) = self.durable?;
+        (durable_ns > PROMPT_NS.max(factor * self.writing_ns(bytes)?)).then_some(durable_ns)
     }
 }
 
@@ -98,9 +104,8 @@ impl DiskProfile {
             return;
         }
         let is_over = spell.elapsed_ns >= SPELL_NS;
-        let has_bandwidth = fastest
-            .unsynced
-            .is_some_and(|(ns, bytes)| spell.bytes / bytes * ns < spell.elapsed_ns / 4);
+        let has_bandwidth =
+            fastest.writing_ns(spell.bytes).is_some_and(|ns| ns < spell.elapsed_ns / 4);
         if has_bandwidth && fastest.slow_flush_ns(4).is_some() || is_over && spell.is_light() {
             *self = Self { fastest: *fastest, ..Self::default() };
         } else if is_over {
@@ -152,8 +157,9 @@ impl DiskProfile {
             true => !is_queueing || flushing_ns > window.elapsed_ns / 2,
             false => !is_queueing && flush_bytes as f64 <= BYTES_PER_OPERATION,
         };
+        let has_unsynced = self.fastest.unsynced.iter().any(Option::is_some);
         match waits_for_flushes && flushing_ns > window.elapsed_ns / 5 {
-            true if self.fastest.unsynced.is_some() && self.slow_flush_ns().is_none() => None,
+            true if has_unsynced && self.slow_flush_ns().is_none() => None,
             true => Some(Limit::Flushes),
             false if is_bandwidth => Some(Limit::Bandwidth),
             false => Some(Limit::Iops),
@@ -186,5 +192,41 @@ impl DiskProfile {
     /// The time of a durable write, if that is much longer than writing as many bytes.
     pub(super) fn slow_flush_ns(&self) -> Option<u64> {
         self.fastest.slow_flush_ns(2)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::write_policy::WriteKind;
+    use runtime::clock::Nanos;
+
+    #[test]
+    fn write_of_any_size_neither_hides_nor_invents_slow_flushes() {
+        for (flush_ns, frame_bytes) in
+            [(0, 4096), (0, 1 << 20), (5_000_000, 4096), (5_000_000, 1 << 20)]
+        {
+            for other_bytes in [70, 900, 4096, 20_000, 64 << 20] {
+                let mut fastest = Fastest::default();
+                for (kind, bytes, extra_ns) in [
+                    (WriteKind::Frame, frame_bytes, flush_ns),
+                    (WriteKind::Unsynced, 200_000, 0),
+                    (WriteKind::Unsynced, other_bytes, 0),
+                ] {
+                    fastest.on_write(&Write {
+                        kind,
+                        is_cold: false,
+                        shard: 0,
+                        bytes,
+                        waiting_bytes: 0,
+                        started: Nanos(0),
+                        ended: Nanos(200_000 + 2 * bytes + extra_ns),
+                        flushed: [0; 4],
+                        flushes: 0,
+                    });
+                }
+                assert_eq!(fastest.slow_flush_ns(2).is_some(), flush_ns > 0, "{fastest:?}");
+            }
+        }
     }
 }
