@@ -263,7 +263,7 @@ impl File {
     /// zeroes.
     ///
     /// # Errors
-    /// As fallocate(2); ENOSPC if the disk is full.
+    /// As fallocate(2); ENOSPC if the disk is full. The file may then keep a part of the range.
     pub async fn allocate(&self, position: u64, bytes: u64) -> io::Result<()> {
         let (result, _) = self.submit(Op::Allocate { fd: self.fd, position, bytes }).await;
         match result_of(result) {

@@ -346,6 +346,9 @@ impl SimulatedBackend {
                 let end = *position + *bytes;
                 let more = blocks_of(end).saturating_sub(blocks_of(state.nodes[node].len));
                 if state.is_full_for(more) {
+                    // As on ext4, the file keeps the blocks that it got.
+                    let free = state.capacity_bytes.unwrap_or(0).saturating_sub(state.used_bytes());
+                    state.nodes[node].len += free - free % BLOCK_BYTES;
                     return -libc::ENOSPC;
                 }
                 state.nodes[node].len = state.nodes[node].len.max(end);

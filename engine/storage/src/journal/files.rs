@@ -124,7 +124,12 @@ impl JournalFiles {
         if len < wanted {
             self.needs_sync.set(self.needs_sync.get() || may_shrink);
             let is_usable = len >= FILE_BYTES_MIN;
-            match file.allocate(len, wanted - len).await.map_err(failed("fallocate")) {
+            let allocated = file.allocate(len, wanted - len).await.map_err(failed("fallocate"));
+            if allocated.is_err() {
+                // A failed call keeps the blocks that it got, and they may be the last of the disk.
+                let _ = file.truncate(len).await;
+            }
+            match allocated {
                 Ok(()) => {
                     zeroed.set(zeroed.get().min(len - len % DISK_BLOCK_BYTES as u64));
                     len = wanted;
