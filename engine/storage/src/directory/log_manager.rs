@@ -840,7 +840,8 @@ impl LogManager {
                 _ if home.health().is_offline() => Err(StorageError::Offline),
                 (JournalStep::Begin, None) => store_starts(home, logs).await,
                 (JournalStep::Begin, Some(journal)) => {
-                    with_reserve(home.reserve(), async || journal.begin_start().await).await
+                    let begin = async || journal.begin_start().await;
+                    with_reserve_for(home.reserve(), Use::Start, begin).await
                 }
                 (JournalStep::Commit(begun), _) if !begun[number] => Err(StorageError::Offline),
                 (JournalStep::Commit(_), None) => Ok(()),

@@ -95,7 +95,7 @@ impl Reserve {
 /// The purpose for which reserved space is released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
-    /// Recovery of logs, which may use three quarters of the reserve.
+    /// Recovery of logs and the start of a journal, which may use three quarters of the reserve.
     Start,
     /// Catalog writes, deletions and essential startup writes, which may use all of the reserve.
     Deletion,

@@ -442,40 +442,30 @@ impl Journal {
             let mark = Entry::of_journal(EntryKind::SnapshotWhole, state.start.number);
             let carried = state.carried.values().flatten().cloned();
             let mark = Carried { entry: mark, bytes: None };
-            carried.chain(notes).chain([mark]).collect::<VecDeque<Carried>>()
+            carried.chain(notes).chain([mark]).collect::<Vec<Carried>>()
         };
-        let mut rest = snapshot;
-        while !rest.is_empty() {
-            let mut data = 0;
-            let has_room = {
+        let frames = split_into_frames(&snapshot, self.frame_bytes_max.get());
+        let has_room = |bytes| self.state.borrow().current.as_ref().expect("begun").has_room(bytes);
+        // The error is transient, because the snapshot shrinks once the offline partitions open.
+        let full = || StorageError::Full { path: journal_path(&self.data_dir, self.shard, 0) };
+        // A start is retried often, so it writes no part of a snapshot that does not fit.
+        let bytes = frames.iter().map(|(count, data)| frame_bytes(*count, *data)).sum();
+        if !self.state.borrow().is_started && !has_room(bytes) {
+            return Err(full());
+        }
+        let mut rest = snapshot.into_iter();
+        for (count, data) in frames {
+            for Carried { entry, bytes } in rest.by_ref().take(count) {
+                let crc = bytes.as_deref().map_or(0, crc32c::checksum);
                 let mut state = self.state.borrow_mut();
-                // Limit the entry table to half a frame, as small frames are written sooner.
-                while let Some(next) = rest.front() {
-                    let len = next.entry.len as usize;
-                    let count = state.entries.len() + 1;
-                    let fits = frame_bytes(count, data + len) <= self.frame_bytes_max.get()
-                        && count <= (self.frame_bytes_max.get() / ENTRY_BYTES / 2).max(1);
-                    if !fits && count > 1 {
-                        break;
-                    }
-                    let Carried { entry, bytes } =
-                        rest.pop_front().expect("the queue is not empty");
-                    data += len;
-                    let crc = bytes.as_deref().map_or(0, crc32c::checksum);
-                    state.entries.push(Entry { crc, ..entry });
-                    state.pieces.extend(bytes);
-                }
-                let current = state.current.as_ref().expect("begun");
-                current.has_room(frame_bytes(state.entries.len(), data))
-            };
+                state.entries.push(Entry { crc, ..entry });
+                state.pieces.extend(bytes);
+            }
             // An offline partition's entry from an earlier run with a larger journal may not fit
             // into a frame of this journal.
             let too_large = frame_bytes(1, data) > self.frame_bytes_max.get();
-            if too_large || !has_room {
-                // Report it as transient: the snapshot shrinks once the offline partitions are
-                // opened.
-                let path = journal_path(&self.data_dir, self.shard, 0);
-                return Err(StorageError::Full { path });
+            if too_large || !has_room(frame_bytes(count, data)) {
+                return Err(full());
             }
             self.write_frame(data).await?;
         }
@@ -596,6 +586,24 @@ impl Journal {
         self.mark_continued(left).await?;
         self.write_mark(EntryKind::PreviousDone, 0).await
     }
+}
+
+/// Returns the number of entries and of data bytes in each frame of a snapshot.
+fn split_into_frames(snapshot: &[Carried], frame_bytes_max: usize) -> Vec<(usize, usize)> {
+    // Limit the entry table to half a frame, as small frames are written sooner.
+    let fits = |count, data| {
+        frame_bytes(count, data) <= frame_bytes_max && count <= frame_bytes_max / ENTRY_BYTES / 2
+    };
+    let mut frames = Vec::new();
+    for len in snapshot.iter().map(|one| one.entry.len as usize) {
+        match frames.last_mut() {
+            Some((count, data)) if fits(*count + 1, *data + len) => {
+                (*count, *data) = (*count + 1, *data + len);
+            }
+            _ => frames.push((1, len)),
+        }
+    }
+    frames
 }
 
 impl Current {

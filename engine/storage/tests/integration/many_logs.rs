@@ -4,23 +4,23 @@ use model::{
     BatchBuilder, Compression, DirectoryId, LeaderEpoch, LogSettings, Offset, PartitionIndex,
     RecordBatch, TopicId, TopicPartition,
 };
+use runtime::file::File;
 use runtime::simulated::{Disk, Simulation};
 use runtime::{Io, Runtime, fs};
-use std::cell::RefCell;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use storage::directory::data_dirs::{Place, Recovery};
 use storage::directory::log_manager::{JournalStep, LogManagerConfig, SharedDir};
 use storage::journal::replay::replay_within;
-use storage::{KnownJournals, Log, LogManager, TailCache};
+use storage::{KnownJournals, Log, LogManager, Reserve, TailCache};
 
 const LOGS: usize = 80;
 const FILE_BYTES: u64 = 1 << 20;
 const MEMORY_BYTES: usize = 400_000;
 
 /// Recovers the logs with little memory. Also returns the number of logs that had to wait for it.
-async fn start(cache: &Rc<TailCache>) -> (LogManager, Vec<Rc<Log>>, usize) {
+async fn recover(cache: &Rc<TailCache>) -> (LogManager, Vec<Rc<Log>>, usize) {
     let path = Path::new("/d");
     fs::create_dir_all(&path.join("partitions")).unwrap();
     fs::sync_file_system(path).await.unwrap();
@@ -34,7 +34,7 @@ async fn start(cache: &Rc<TailCache>) -> (LogManager, Vec<Rc<Log>>, usize) {
     });
     let places = ids.clone().map(|id| (id, Place::In(0))).collect();
     let found = Recovery { replays: vec![replay], places, ..Recovery::default() };
-    let (health, reserve, policy) = (Arc::default(), Arc::default(), Arc::default());
+    let (health, reserve, policy) = (Arc::default(), Arc::new(Reserve::of(path)), Arc::default());
     let dirs = [SharedDir { path: path.into(), id: DirectoryId([2; 16]), health, reserve, policy }];
     let config = LogManagerConfig {
         shard: 0,
@@ -47,12 +47,20 @@ async fn start(cache: &Rc<TailCache>) -> (LogManager, Vec<Rc<Log>>, usize) {
     manager.resize_journals(3 * FILE_BYTES, 21 * FILE_BYTES);
     let mut opened =
         manager.open(ids.map(|id| (id, LogSettings::default())).collect(), &found).await;
-    assert!(manager.refusals().is_empty(), "{:?}", manager.refusals());
     opened.sort_by_key(|one| one.id);
-    for step in [JournalStep::Begin, JournalStep::Commit(vec![true])] {
-        assert!(manager.step(&step, &[]).await[0].done);
-    }
     (manager, opened.into_iter().map(|one| one.log).collect(), deferred)
+}
+
+async fn start_journal(manager: &LogManager) -> bool {
+    let begun = manager.step(&JournalStep::Begin, &[]).await[0].done;
+    manager.step(&JournalStep::Commit(vec![begun]), &[]).await[0].done
+}
+
+async fn start(cache: &Rc<TailCache>) -> (LogManager, Vec<Rc<Log>>, usize) {
+    let (manager, logs, deferred) = recover(cache).await;
+    assert!(manager.refusals().is_empty(), "{:?}", manager.refusals());
+    assert!(start_journal(&manager).await);
+    (manager, logs, deferred)
 }
 
 fn append(log: &Log) {
@@ -68,30 +76,91 @@ fn simulate<T>(disk: &Disk, body: impl Future<Output = T>) -> T {
     machine.block_on(body).unwrap()
 }
 
+/// A disk on which each log has made `rounds` batches durable.
+fn disk_after(rounds: i64) -> Disk {
+    let disk = Disk::default();
+    simulate(&disk, async {
+        let (_manager, logs, deferred) = start(&TailCache::new(32 << 20)).await;
+        assert_eq!(deferred, 0);
+        let produce = async |log: &Rc<Log>| {
+            for round in 1..=rounds {
+                append(log);
+                assert_eq!(log.flush(true).await.unwrap().durable, Offset(round));
+            }
+        };
+        runtime::all(logs.iter().map(&produce).collect()).await;
+    });
+    disk
+}
+
 #[test]
 fn grown_journal_loses_nothing_in_a_power_cut_and_recovers_in_little_memory() {
     // The power fails before, during and after the first checkpoint, and during the second.
     for rounds in [3, 20, 33, 45] {
-        let (disk, durable) = (Disk::default(), RefCell::new([Offset::ZERO; LOGS]));
-        simulate(&disk, async {
-            let (_manager, logs, deferred) = start(&TailCache::new(32 << 20)).await;
-            assert_eq!(deferred, 0);
-            let produce = async |(index, log): (usize, &Rc<Log>)| {
-                for _ in 0..rounds {
-                    append(log);
-                    let flushed = log.flush(true).await.unwrap();
-                    durable.borrow_mut()[index] = flushed.durable;
-                }
-            };
-            runtime::all(logs.iter().enumerate().map(&produce).collect()).await;
-        });
-        assert_eq!(*durable.borrow(), [Offset(rounds); LOGS]);
+        let disk = disk_after(rounds);
         let largest = disk.files().into_iter().map(|(_, bytes)| bytes).max();
         assert_eq!(largest, Some(if rounds > 3 { 7 * FILE_BYTES } else { FILE_BYTES }));
         disk.power_cut(rounds as u64);
         simulate(&disk, async {
             let (_manager, logs, deferred) = start(&TailCache::new(0)).await;
             assert!(deferred > 0 && logs.iter().all(|log| log.log_end() == Offset(rounds)));
+        });
+    }
+}
+
+/// Gives the directory a reserve of `bytes`, and leaves no other space free.
+async fn fill_with_reserve(disk: &Disk, bytes: u64) {
+    disk.set_capacity(Some(64 * bytes));
+    assert!(Reserve::of(Path::new("/d")).take().await.unwrap());
+    let free = fs::space(Path::new("/d")).unwrap().1 as u64;
+    let ballast = File::create(Path::new("/d/ballast"), false).await.unwrap();
+    ballast.allocate(0, free).await.unwrap();
+}
+
+fn bytes_under(disk: &Disk, prefix: &str) -> u64 {
+    disk.files().iter().filter(|(path, _)| path.starts_with(prefix)).map(|(_, bytes)| bytes).sum()
+}
+
+#[test]
+fn deleting_records_brings_all_logs_online_after_a_power_cut_on_a_full_disk() {
+    let mut postponed = 0;
+    for rounds in [8, 14, 20, 26, 33] {
+        let disk = disk_after(rounds);
+        disk.power_cut(rounds as u64);
+        simulate(&disk, async {
+            fill_with_reserve(&disk, FILE_BYTES / 2).await;
+            let (manager, mut logs, _) = recover(&TailCache::new(0)).await;
+            let (mut deleted, journal) = (0, logs[0].home().journal().unwrap().clone());
+            while deleted < logs.len() {
+                let before = (bytes_under(&disk, "/d/journal"), journal.frames());
+                if !start_journal(&manager).await {
+                    postponed += 1;
+                    assert_eq!(bytes_under(&disk, "/d/journal"), before.0, "{rounds} rounds");
+                    assert_eq!(journal.frames(), before.1, "a snapshot that cannot fit was begun");
+                }
+                for log in &logs[deleted..] {
+                    assert_eq!(log.log_end(), Offset(rounds));
+                    log.delete_below(Offset(rounds)).await.unwrap();
+                }
+                deleted = logs.len();
+                logs.extend(manager.open_refused().await.into_iter().map(|one| one.log));
+            }
+            assert_eq!(deleted, LOGS, "{rounds} rounds");
+            assert!(start_journal(&manager).await);
+        });
+    }
+    assert!(postponed > 0, "the offline logs' records always fitted into the journal");
+}
+
+#[test]
+fn new_journal_on_a_full_disk_leaves_a_quarter_of_the_reserve_for_deletions() {
+    for files in 1..=5 {
+        let disk = Disk::default();
+        simulate(&disk, async {
+            let (manager, _logs, _) = recover(&TailCache::new(0)).await;
+            fill_with_reserve(&disk, files * FILE_BYTES).await;
+            assert_eq!(start_journal(&manager).await, files > 4);
+            assert!(bytes_under(&disk, "/d/reserve") >= files * FILE_BYTES / 4);
         });
     }
 }
