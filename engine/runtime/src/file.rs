@@ -53,11 +53,16 @@ fn fall_back_if_unaligned(fd: RawFd) -> bool {
 /// the new blocks. A stacked file system, such as overlayfs, can have btrfs below it.
 #[cold]
 fn has_reliable_dsync(fd: RawFd) -> bool {
+    file_system_of(fd)
+        .is_some_and(|stat| matches!(stat.f_type, libc::EXT4_SUPER_MAGIC | libc::XFS_SUPER_MAGIC))
+}
+
+fn file_system_of(fd: RawFd) -> Option<libc::statfs> {
     // SAFETY: `statfs` is a plain C structure, for which all zeroes is a valid value.
     let mut stat: libc::statfs = unsafe { std::mem::zeroed() };
     // SAFETY: the descriptor is open, and `stat` is valid for the call to write.
     let is_known = unsafe { libc::fstatfs(fd, &raw mut stat) } == 0;
-    is_known && matches!(stat.f_type, libc::EXT4_SUPER_MAGIC | libc::XFS_SUPER_MAGIC)
+    is_known.then_some(stat)
 }
 
 impl File {
@@ -67,6 +72,12 @@ impl File {
         // SAFETY: the descriptor is new, so nothing else owns it.
         let descriptor = Some(unsafe { Descriptor::own(fd) });
         Self { fd, direct, simulated: false, descriptor }
+    }
+
+    pub(crate) fn is_on_btrfs(&self) -> bool {
+        !self.simulated
+            && file_system_of(self.fd)
+                .is_some_and(|stat| matches!(stat.f_type, libc::BTRFS_SUPER_MAGIC))
     }
 
     fn submit(&self, op: Op) -> Submitted {

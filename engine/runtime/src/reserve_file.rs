@@ -14,6 +14,8 @@ const FIRST_LOAN_BYTES: u64 = 16 * 1024;
 /// Each time that a write fails again for lack of space, the reserve file releases this many times
 /// more bytes than for the previous attempt.
 const LOAN_GROWTH: u64 = 4;
+/// btrfs frees an extent only as a whole, so a range is allocated as this many extents there.
+const BTRFS_EXTENTS: u64 = 64;
 
 /// The file `reserve` of a directory.
 #[derive(Debug, Default)]
@@ -23,6 +25,16 @@ pub struct ReserveFile {
 
 fn whole_blocks_in(bytes: u64) -> u64 {
     bytes / BLOCK_BYTES as u64 * BLOCK_BYTES as u64
+}
+
+/// Allocates a range such that truncating a part of it frees space.
+async fn allocate(file: &File, from: u64, bytes: u64) -> io::Result<()> {
+    let extents = if file.is_on_btrfs() { BTRFS_EXTENTS } else { 1 };
+    let extent_bytes = (bytes / extents).max(1).next_multiple_of(BLOCK_BYTES as u64);
+    for done in (0..bytes).step_by(extent_bytes as usize) {
+        file.allocate(from + done, extent_bytes.min(bytes - done)).await?;
+    }
+    Ok(())
 }
 
 impl ReserveFile {
@@ -67,7 +79,7 @@ impl ReserveFile {
             return Ok(len >= bytes);
         }
         // Allocate from position 0, because two concurrent `lend` calls can leave a hole.
-        File::create(&self.path, false).await?.allocate(0, bytes).await.map(|()| true)
+        allocate(&File::create(&self.path, false).await?, 0, bytes).await.map(|()| true)
     }
 
     /// Runs `work`. While it fails for lack of disk space, this shrinks the reserve file by growing
@@ -113,9 +125,8 @@ impl ReserveFile {
 
     async fn take_back(&self, lent: u64) -> io::Result<()> {
         let (file, len) = self.open()?;
-        match whole_blocks_in(lent.min(self.space()?.1)) {
-            0 => Ok(()),
-            bytes => file.allocate(len, bytes).await,
-        }
+        // btrfs does not report its last free megabyte.
+        let bytes = if file.is_on_btrfs() { lent } else { lent.min(self.space()?.1) };
+        allocate(&file, len, whole_blocks_in(bytes)).await
     }
 }

@@ -3,6 +3,8 @@
 use crate::common::{BrokerExt, Mounted, batch, serve, small_broker, temporary};
 use crate::produce_consume::{Running, text};
 use crate::tiered_broker::files;
+use runtime::reserve_file::ReserveFile;
+use runtime::{Io, Runtime, fs};
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -59,6 +61,25 @@ fn a_combined_node_starts_deletes_a_topic_and_shortens_retention_on_a_full_disk(
     eventually("the node accepts records again", || {
         Running::start(at, "produce expired --timeout 2s").finish(b"new\n").status.success()
     });
+}
+
+#[test]
+#[ignore = "needs root and mkfs.btrfs: cargo xtask check"]
+fn reserve_lends_a_part_of_its_space_again_and_again_on_btrfs() {
+    const BYTES: u64 = 4 << 20;
+    let (disk, _image) = Mounted::image("mkfs.btrfs", &["-q", "-f"], 256 << 20);
+    let (disk, reserve) = (disk.0.path(), ReserveFile::in_dir(disk.0.path()));
+    let lend = async {
+        assert!(reserve.fill(BYTES).await.unwrap());
+        for number in 0..10 {
+            fill(disk);
+            let write = async || fs::replace(&disk.join(number.to_string()), &[1; 100_000]).await;
+            reserve.lend(|| BYTES / 4, fs::is_full, write).await.unwrap();
+        }
+    };
+    Runtime::new(Io::Host).unwrap().block_on(lend).unwrap();
+    let left = reserve.path().metadata().unwrap().len();
+    assert!((BYTES / 2..BYTES).contains(&left), "the reserve has {left} bytes");
 }
 
 #[test]
