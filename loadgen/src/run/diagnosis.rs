@@ -33,14 +33,18 @@ pub(super) fn diagnose(
     // every other limit fills the requests in flight.
     let (limit, explanation) = (result.is_limited_by_quota())
         .then(|| (Limit::Quota, "a quota. The cluster throttled the clients.".to_owned()))
-        .or_else(|| reported_disk(&found.broker_limits.disk))
-        .or_else(|| storage_errors(&result.error_codes))
+        .or_else(|| disk(&result.error_codes, &found.broker_limits.disk))
         .or_else(|| cpu(found, result))
         .or_else(|| slow_writes(result).filter(|_| !has_gauge && cause == Cause::RateNotReached))
         .or_else(|| in_flight(produced, result, has_gauge))
         .unwrap_or_else(|| unknown(found, cause, is_disturbed(produced, result)));
     let next_arguments = arguments(found.args, remedy(found.args, result, cause, limit));
     Some(Diagnosis { limit, explanation, next_arguments })
+}
+
+/// Errors come first, because a disk may be saturated until it is full.
+fn disk(codes: &BTreeMap<String, u64>, samples: &[Option<&str>]) -> Option<Finding> {
+    storage_errors(codes).or_else(|| reported_disk(samples))
 }
 
 fn reported_disk(samples: &[Option<&str>]) -> Option<Finding> {
@@ -175,6 +179,15 @@ mod tests {
     use super::*;
     use crate::verdict::error_codes::{RETRIED, count};
     use model::ErrorCode;
+
+    #[test]
+    fn full_disk_is_named_even_if_it_was_also_saturated() {
+        let errors = [(ErrorCode::KafkaStorageError.name().to_owned(), 1)].into();
+        let text =
+            |errors: &_| disk(&count(errors, &BTreeMap::new()), &[Some("bandwidth")]).unwrap().1;
+        assert!(text(&errors).contains("full"));
+        assert!(text(&BTreeMap::new()).contains("bandwidth"));
+    }
 
     #[test]
     fn only_storage_errors_point_to_the_disk() {
