@@ -461,6 +461,12 @@ impl InSyncReplicas {
         self.epoch_start_offset
     }
 
+    /// Lowers the epoch start offset if the disk has rejected appends from before the election. No
+    /// follower could reach it otherwise. This replica never acknowledged those appends.
+    pub fn on_unwritten_dropped(&mut self, log_end: Offset) {
+        self.epoch_start_offset = self.epoch_start_offset.min(log_end);
+    }
+
     /// The last known ISR, without any pending proposal.
     #[must_use]
     pub fn in_sync(&self) -> &[BrokerId] {

@@ -177,8 +177,12 @@ impl HostedPartition {
         }
         self.log_failure();
         self.leader.borrow_mut().on_unwritten_dropped();
-        self.producers.on_dropped(self.leader.borrow().log_end());
-        self.durable_wanted.set(self.leader.borrow().log_end().min(self.durable_wanted.get()));
+        let log_end = self.leader.borrow().log_end();
+        if let Some(in_sync) = &mut *self.in_sync.borrow_mut() {
+            in_sync.on_unwritten_dropped(log_end);
+        }
+        self.producers.on_dropped(log_end);
+        self.durable_wanted.set(log_end.min(self.durable_wanted.get()));
         self.failures.set(self.failures.get() + 1);
         self.settled.notify();
         self.refuse_waiters(host);
