@@ -120,6 +120,12 @@ pub(super) async fn evict(
     if !shard.is_tiered(hosted.id) {
         return Ok(true);
     }
+    // The setting may have changed while this round waited for the object store.
+    let current =
+        shard.image().by_id.get(&hosted.id.topic_id).map(|now| now.tiering.local_retention);
+    if current != Some(retention) {
+        return Ok(true);
+    }
     shard.node.remote.pause.check()?;
     hosted.evict(end).await?;
     info!("Evicted tiered segments.", partition = hosted.name, local_log_start_offset = end);
