@@ -24,7 +24,9 @@ const SETTLING: Duration = Duration::from_millis(15);
 /// changes it.
 struct Measured {
     load: MetadataLoad,
-    threads: Vec<PathBuf>,
+    /// The last CPU time in nanoseconds that each thread reported. An idle worker for file I/O
+    /// exits, and its time must stay in the total.
+    threads: Vec<(PathBuf, u64)>,
     _dir: TemporaryDir,
 }
 
@@ -85,13 +87,13 @@ impl Measured {
         let client =
             Client::new(TcpStream::connect(addresses[0]).expect("the broker listens"), 4 << 20);
         let mut load = MetadataLoad::new(client, brokers);
-        let threads = threads().difference(&before).cloned().collect();
+        let threads = threads().difference(&before).map(|thread| (thread.clone(), 0)).collect();
         load.grow_to(size, true).expect("the brokers take the metadata");
         Self { load, threads, _dir: dir }
     }
 
     /// The CPU time in nanoseconds, the allocations and the written bytes so far.
-    fn totals(&self) -> [u64; 3] {
+    fn totals(&mut self) -> [u64; 3] {
         let cpu_ns = |thread: &PathBuf| {
             std::fs::read_to_string(thread.join("schedstat"))
                 .ok()?
@@ -100,8 +102,11 @@ impl Measured {
                 .parse::<u64>()
                 .ok()
         };
+        for (thread, last_ns) in &mut self.threads {
+            *last_ns = cpu_ns(thread).unwrap_or(*last_ns);
+        }
         [
-            self.threads.iter().filter_map(cpu_ns).sum(),
+            self.threads.iter().map(|(_, last_ns)| last_ns).sum(),
             runtime::allocations::count(),
             runtime::process_io_counters().written_bytes,
         ]
