@@ -10,7 +10,7 @@ use crate::replication::resync;
 use crate::replication::session::FetchTarget;
 use client::ClientError;
 use client::{end_offsets, start_offsets};
-use config::logging::{error, warning};
+use config::logging::{Level, error, event, limited, warning};
 use model::{ErrorCode, Offset, TopicName};
 use partition::{Correction, FetchMode, Position, SkipAhead};
 use runtime::Slice;
@@ -114,7 +114,10 @@ impl ReplicaFetcher {
             Correction::Rest => Ok(()),
         };
         if let Err(why) = &done {
-            error!("Replication of the partition is paused.", partition = name, error = why);
+            // The follower retries many times a second, for example while its disk is full.
+            limited(Level::Error, module_path!(), "paused replication", None, || {
+                event!("Replication of the partition is paused.", partition = name, error = why)
+            });
         }
         self.follower.on_corrected(one.id, correction, done.is_err(), now_ms());
     }
