@@ -40,7 +40,9 @@ pub(super) async fn apply_retention(
     );
     let retained = retained.min(hosted.last_stable_offset());
     leader.check()?;
-    if retained > start {
+    // The setting may have changed while this round waited for the object store.
+    let current = leader.shard.image().by_id.get(&hosted.id.topic_id).map(|now| now.retention);
+    if retained > start && current == Some(retention) {
         hosted.delete_records(Some(retained)).await.map_err(|_| Failure::Ended)?;
         hosted.wake_followers(&**leader.shard);
         info!("Retention deleted records.", partition = hosted.name, log_start_offset = retained);

@@ -27,6 +27,31 @@ fn retention_on_a_new_leader_counts_records_that_are_both_local_and_remote_once(
 }
 
 #[test]
+fn a_retention_that_is_raised_while_the_store_is_slow_deletes_nothing() {
+    for (setting, unlimited) in [("retention.bytes", "-1"), ("local.retention.bytes", "-2")] {
+        // Only the rounds of tiered storage apply retention.
+        let interval = [("log.retention.check.interval.ms", "3600000")];
+        let mut stage = Stage::new(0, 1, FakeStore::new(), &interval).with_topic(1);
+        stage.set("local.retention.bytes", "-2");
+        stage.write_and_upload(15);
+        // After a failed write of the manifest, each round begins by reading it.
+        stage.set_faults(|request| request.key.ends_with("/head").then_some(Fault::Denied));
+        stage.write(3);
+        stage.pass(2_000);
+        stage.set(setting, "1");
+        let late = Fault::Delay(Duration::from_millis(80));
+        let held = stage.fail_once(late, |request| request.key.ends_with("/head"));
+        stage.until("a round", |_| held.borrow().is_some());
+        stage.set(setting, unlimited);
+        stage.pass(3_000);
+        assert_eq!(stage.local_start(1), 0, "{setting}");
+        stage.check_records(0);
+        stage.set(setting, "1");
+        stage.until_evicted(1);
+    }
+}
+
+#[test]
 fn delete_records_inside_a_remote_object_holds_after_a_replica_is_wiped_and_elected() {
     let mut stage = Stage::replicated();
     stage.write_and_upload(15);
