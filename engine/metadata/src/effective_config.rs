@@ -76,7 +76,7 @@ pub struct WriteRules {
 }
 
 /// The topic settings that control compaction.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CompactionRules {
     /// `min.cleanable.dirty.ratio`.
     pub dirty_ratio_min: f64,
@@ -91,7 +91,7 @@ pub struct CompactionRules {
 /// Whether and when a topic's records move to the object store.
 ///
 /// The rules follow from the topic's settings alone, so they also hold on a broker without a store.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TieringRules {
     /// `remote.storage.enable`.
     pub is_enabled: bool,

@@ -25,7 +25,7 @@ pub enum Failure {
     Foreign(String),
     /// The local log failed.
     Local(String),
-    /// The partition has closed, or its leader has changed.
+    /// The partition has closed, or its leader or its settings have changed.
     Ended,
 }
 

@@ -260,6 +260,7 @@ impl Pass {
             (head.cleaned_to, head.horizon_ms) = (self.mapped_to, self.horizon_ms);
         }
         if head != *before {
+            leader.shard.check_cleanup_settings(leader.topic)?;
             leader.commit(head).await?;
         }
         if !has_more {

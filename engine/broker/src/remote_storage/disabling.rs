@@ -44,6 +44,7 @@ pub(super) async fn delete_remote_records(
     for broker in replicas.iter().filter(|_| shard.node.is_in_cluster()) {
         starts.push((local_start(shard, hosted, *broker).await?, *broker));
     }
+    shard.check_cleanup_settings(topic)?;
     starts.sort();
     let ((lowest, _), (highest, broker)) = (starts[0], starts[starts.len() - 1]);
     if lowest > hosted.log_start() {

@@ -117,15 +117,7 @@ pub(super) async fn evict(
         return Ok(false);
     }
     check_objects(&archive, hosted, &head, end).await.inspect_err(|_| shard.remote.doubt())?;
-    if !shard.is_tiered(hosted.id) {
-        return Ok(true);
-    }
-    // The setting may have changed while this round waited for the object store.
-    let current =
-        shard.image().by_id.get(&hosted.id.topic_id).map(|now| now.tiering.local_retention);
-    if current != Some(retention) {
-        return Ok(true);
-    }
+    shard.check_cleanup_settings(topic)?;
     shard.node.remote.pause.check()?;
     hosted.evict(end).await?;
     info!("Evicted tiered segments.", partition = hosted.name, local_log_start_offset = end);

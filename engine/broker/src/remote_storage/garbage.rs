@@ -8,8 +8,6 @@
 use crate::remote_storage::leader::Leadership;
 use crate::remote_storage::purged_input;
 use config::logging::info;
-use metadata::image::TopicImage;
-use model::Retention;
 use remote_storage::failure::Failure;
 use remote_storage::holdings::Holdings;
 use remote_storage::{Head, ObjectName};
@@ -20,10 +18,7 @@ use std::time::Duration;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Raises the log start offset past the objects that retention does not keep.
-pub(super) async fn apply_retention(
-    leader: &Leadership<'_>,
-    retention: Retention,
-) -> Result<(), Failure> {
+pub(super) async fn apply_retention(leader: &Leadership<'_>) -> Result<(), Failure> {
     let (hosted, head) = (leader.hosted, leader.head());
     if head.entries.is_empty() {
         return Ok(());
@@ -33,16 +28,15 @@ pub(super) async fn apply_retention(
     let legacy_ms = |written_ms| hosted.log.legacy_object_ms(written_ms);
     let retained = head.retained(
         start.max(head.start),
-        retention,
+        leader.topic.retention,
         unuploaded_bytes,
         clock::unix_ms(),
         legacy_ms,
     );
     let retained = retained.min(hosted.last_stable_offset());
     leader.check()?;
-    // The setting may have changed while this round waited for the object store.
-    let current = leader.shard.image().by_id.get(&hosted.id.topic_id).map(|now| now.retention);
-    if retained > start && current == Some(retention) {
+    if retained > start {
+        leader.shard.check_cleanup_settings(leader.topic)?;
         hosted.delete_records(Some(retained)).await.map_err(|_| Failure::Ended)?;
         hosted.wake_followers(&**leader.shard);
         info!("Retention deleted records.", partition = hosted.name, log_start_offset = retained);
@@ -52,8 +46,9 @@ pub(super) async fn apply_retention(
 
 /// Removes the records below the log start offset from the head object (the partition's manifest in
 /// the bucket), once every replica in the ISR has that log start offset.
-pub(super) async fn trim(leader: &mut Leadership<'_>, topic: &TopicImage) -> Result<(), Failure> {
-    let (hosted, start) = (leader.hosted, purged_input::head_start(leader, topic.retention).await?);
+pub(super) async fn trim(leader: &mut Leadership<'_>) -> Result<(), Failure> {
+    let (hosted, start) =
+        (leader.hosted, purged_input::head_start(leader, leader.topic.retention).await?);
     let is_behind = |head: &Head| !head.entries.is_empty() && head.start < start;
     leader.check()?;
     if !is_behind(&leader.head()) || !hosted.isr_has_deleted_below(start) {
@@ -80,6 +75,7 @@ pub(super) async fn clear(leader: &mut Leadership<'_>) -> Result<(), Failure> {
     leader.claim().await?;
     let mut head = Head::clone(&leader.head());
     head.start_at(head.end);
+    leader.shard.check_cleanup_settings(leader.topic)?;
     leader.sweep_soon();
     leader.commit(head).await
 }

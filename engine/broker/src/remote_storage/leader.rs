@@ -9,6 +9,7 @@ use crate::partitions::remote_log::LeaderState;
 use crate::remote_storage::{agreement, reads};
 use crate::shard::shard::Shard;
 use config::logging::warning;
+use metadata::image::TopicImage;
 use remote_storage::builder::NewObject;
 use remote_storage::failure::Failure;
 use remote_storage::objects::{Archive, StoredHead};
@@ -29,6 +30,8 @@ const WAIT: Duration = Duration::from_millis(20);
 pub(super) struct Leadership<'a> {
     pub(super) shard: &'a Rc<Shard>,
     pub(super) hosted: &'a Rc<HostedPartition>,
+    /// The topic as it was when the round began.
+    pub(super) topic: &'a TopicImage,
     pub(super) archive: Rc<Archive>,
     pub(super) state: &'a mut LeaderState,
 }

@@ -331,16 +331,16 @@ async fn lead(
         }
     }
     let archive = shard.remote.despite_pause().await?;
-    let leader = &mut Leadership { shard, hosted, archive, state };
+    let leader = &mut Leadership { shard, hosted, topic, archive, state };
     let round = async {
         compare(leader).await?;
         shard.node.remote.pause.check()?;
         if is_unneeded? && leader.may_delete() {
             garbage::clear(leader).await?;
         }
-        garbage::apply_retention(leader, topic.retention).await?;
+        garbage::apply_retention(leader).await?;
         if leader.may_delete() {
-            garbage::trim(leader, topic).await?;
+            garbage::trim(leader).await?;
         }
         match rules.copies {
             true => {

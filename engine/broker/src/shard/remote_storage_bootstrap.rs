@@ -2,7 +2,9 @@
 
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::shard::Shard;
+use metadata::image::TopicImage;
 use model::{LeaderEpoch, Offset, TopicPartition};
+use remote_storage::failure::Failure;
 use std::rc::Rc;
 use storage::directory::log_manager::Opened;
 use storage::{Recovered, StorageError};
@@ -12,6 +14,14 @@ impl Shard {
     pub(crate) fn is_tiered(&self, id: TopicPartition) -> bool {
         self.node.tiers()
             && self.image().by_id.get(&id.topic_id).is_some_and(|topic| topic.tiering.is_enabled)
+    }
+
+    /// Ends a round of maintenance whose settings have changed while it waited for the object store
+    /// or for another broker. A round calls this before it removes records.
+    pub(crate) fn check_cleanup_settings(&self, topic: &TopicImage) -> Result<(), Failure> {
+        let rules = |topic: &TopicImage| (topic.retention, topic.tiering, topic.compaction);
+        let current = self.image().by_id.get(&topic.id).map(|current| rules(current));
+        if current == Some(rules(topic)) { Ok(()) } else { Err(Failure::Ended) }
     }
 
     /// Whether this is the unfenced broker with the lowest id, or a standalone broker. That broker

@@ -52,6 +52,41 @@ fn a_retention_that_is_raised_while_the_store_is_slow_deletes_nothing() {
 }
 
 #[test]
+fn compaction_that_is_turned_off_while_the_store_is_slow_commits_nothing() {
+    let mut stage = Stage::single();
+    stage.write_and_upload(6);
+    stage.until_evicted(1);
+    let late = Fault::Delay(Duration::from_millis(80));
+    // Each attempt lasts longer, so one of them ends during the step that commits.
+    stage.set_faults(move |request| is_data(request, Operation::Get).then_some(late));
+    let is_compacted = (0..60).any(|attempt| {
+        stage.set("cleanup.policy", "compact");
+        stage.pass(attempt * 20);
+        stage.set("cleanup.policy", "delete");
+        let cleaned_to = stage.head().cleaned_to;
+        stage.pass(1_000);
+        assert_eq!(stage.head().cleaned_to, cleaned_to);
+        cleaned_to.0 > 0
+    });
+    assert!(is_compacted);
+}
+
+#[test]
+fn tiering_that_is_enabled_again_while_a_follower_is_slow_deletes_nothing() {
+    let mut stage = Stage::replicated();
+    stage.write_and_upload(12);
+    (1..=3).for_each(|broker| stage.until_evicted(broker));
+    let follower = stage.machine(3);
+    stage.separate(1, follower, true);
+    stage.set("remote.log.delete.on.disable", "true");
+    stage.set("remote.storage.enable", "false");
+    stage.set("remote.storage.enable", "true");
+    stage.separate(1, follower, false);
+    stage.pass(3_000);
+    stage.check_records(0);
+}
+
+#[test]
 fn delete_records_inside_a_remote_object_holds_after_a_replica_is_wiped_and_elected() {
     let mut stage = Stage::replicated();
     stage.write_and_upload(15);
