@@ -247,6 +247,12 @@ impl<'a> RecordBatch<'a> {
         self.i32_at(57)
     }
 
+    /// Whether the batch is *filler*: it only covers an offset gap, as `BatchBuilder::gap` does.
+    #[must_use]
+    pub fn is_filler(self) -> bool {
+        self.record_count() == 0 && self.producer_id() < 0 && self.max_timestamp() < 0
+    }
+
     /// The encoded records, which may be compressed.
     #[must_use]
     pub fn body(self) -> &'a [u8] {

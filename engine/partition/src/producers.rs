@@ -553,6 +553,13 @@ impl Producers {
         let last = |entry: &Entry| entry.batches().last().map(|last| last.last);
         self.entries.iter().filter_map(move |(id, entry)| Some((*id, last(entry)?)))
     }
+
+    /// Whether a stored batch is one of `last_batches`.
+    #[must_use]
+    pub fn is_last_batch(&self, batch: RecordBatch<'_>) -> bool {
+        let entry = batch.producer().and_then(|producer| self.entries.get(&producer.id));
+        entry.and_then(|it| it.batches().last()).is_some_and(|it| it.last == batch.last_offset())
+    }
 }
 
 /// Encodes and decodes the producer state snapshot, whose format is in

@@ -302,7 +302,21 @@ async fn fetch_on(
     let request = FetchPosition { partition: id.partition.0, offset: from.0 };
     let part =
         FetchPartition::of_consumer(TopicRef::Id(id.topic_id), request, FETCH_LIMITS.max_bytes);
-    fetch::put_partitions_request(&mut frame, version, FETCH_LIMITS, None, [part].into_iter());
+    let sender = fetch::Replica {
+        id: ANY_REPLICA,
+        epoch: -1,
+        session_id: 0,
+        session_epoch: -1,
+        forgotten: &[],
+        offers_download: false,
+    };
+    fetch::put_partitions_request(
+        &mut frame,
+        version,
+        FETCH_LIMITS,
+        Some(sender),
+        [part].into_iter(),
+    );
     let response = exchange(connection, frame).await?;
     let malformed = |_| ErrorCode::UnknownServerError;
     let (_, body) = read_response_header(&response, ApiKey::Fetch, version).map_err(malformed)?;

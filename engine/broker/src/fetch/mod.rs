@@ -3,6 +3,7 @@
 //! This module decides which partitions to read and when. It does not read logs.
 
 pub(crate) mod allowance;
+pub(crate) mod empty_batches;
 pub(crate) mod fetch_sessions;
 pub(crate) mod linger;
 pub(crate) mod parked_fetches;

@@ -339,7 +339,7 @@ impl ShardPart {
 type Head = [u8; 27];
 
 /// The position and header prefix of each batch in these bytes. The last batch may be partial.
-fn heads(mut pieces: &[SharedBytes]) -> impl Iterator<Item = (usize, Head)> {
+pub(super) fn heads(mut pieces: &[SharedBytes]) -> impl Iterator<Item = (usize, Head)> {
     let (mut next, mut passed) = (Some(0), 0);
     std::iter::from_fn(move || {
         let at = next?;

@@ -12,7 +12,7 @@ use remote_storage::{Decoder, Encoder, Head, ObjectName};
 use runtime::clock::{self, Nanos};
 use runtime::turns::{Turn, Turns};
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 use storage::directory::reserve::with_reserve;
@@ -114,6 +114,8 @@ pub(crate) struct Tier {
     pub(crate) recorded: Cell<Recorded>,
     changing: OnceCell<Rc<Turns<()>>>,
     head: RefCell<Option<Rc<Head>>>,
+    /// The start and the end of offset ranges in which reads of the bucket have found no record.
+    pub(crate) empty_ranges: RefCell<BTreeMap<Offset, Offset>>,
     pub(crate) leader: Cell<Option<Box<LeaderState>>>,
     pub(crate) status: Cell<TierStatus>,
     /// A tiered storage maintenance task exists for the partition, and is running or waiting to

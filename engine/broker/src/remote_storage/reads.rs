@@ -36,10 +36,49 @@ const SMALL_CHUNK_BYTES: usize = 64 * 1024;
 const SMALL_BYTES: u64 = 256 * 1024;
 /// One request reads ahead at most this many chunks.
 const CHUNKS_PER_REQUEST: usize = 4;
+/// A partition remembers this number of offset ranges without records.
+const EMPTY_RANGES_MAX: usize = 1024;
+
+/// Returns the offset at which a consumer's read must start to get a record, as far as the cached
+/// chunks show. The result is remembered, because the cache may not hold all those chunks at once.
+pub(crate) fn skip_empty_chunks(
+    shard: &Shard,
+    hosted: &HostedPartition,
+    offset: Offset,
+    below: Offset,
+) -> Offset {
+    let mut ranges = hosted.tier.empty_ranges.borrow_mut();
+    let mut next = ranges.get(&offset).copied().filter(|end| *end < below).unwrap_or(offset);
+    while hosted.is_remote(next)
+        && let Some(chunk) = shard.remote.cache.find(hosted.id, next)
+        && let end = chunk.end.min(hosted.log.log_start())
+        && end < below
+        && Chunk::batches(&chunk.bytes).all(|it| it.last_offset() < next || it.record_count() == 0)
+    {
+        on_read(shard, hosted.id, &chunk, Progress::Finished);
+        if ranges.len() == EMPTY_RANGES_MAX {
+            ranges.clear();
+        }
+        ranges.insert(offset, end);
+        next = end;
+    }
+    next
+}
+
+/// Records a read of a cached chunk, and reads ahead if the reader is sequential.
+fn on_read(shard: &Shard, id: TopicPartition, chunk: &CachedChunk, progress: Progress) {
+    if chunk.on_read(progress) {
+        let most = WINDOW_MAX.min(shard.remote.cache.window_max(chunk.bytes.len()));
+        let is_small =
+            chunk.bytes.len() < SMALL_CHUNK_BYTES.min(shard.node.config.remote.object_bytes / 16);
+        let growth = if is_small { 16 } else { 2 * chunk.window };
+        spawn(read_ahead(shard.rc(), id, chunk.end, most.min(growth * chunk.window)));
+    }
+}
 
 /// Appends whole batches from the one that holds `offset`, below `below` and up to `bytes_max`, but
-/// at least one. Returns the aborted transactions among them. Appends nothing if they are not
-/// cached.
+/// at least one with records. Returns the aborted transactions among them. Appends nothing if they
+/// are not cached.
 ///
 /// # Errors
 /// `KafkaStorageError` after a failed download. An offset is never out of range here, because
@@ -52,6 +91,7 @@ pub(crate) fn read_cached(
     out: &mut Vec<SharedBytes>,
 ) -> Result<Vec<Aborted>, ErrorCode> {
     let (mut next, mut total, mut aborted) = (offset, 0, Vec::<Aborted>::new());
+    let mut has_records = false;
     while next < below {
         let Some(chunk) = shard.remote.cache.find(id, next) else {
             if total == 0 {
@@ -64,7 +104,8 @@ pub(crate) fn read_cached(
             let bytes = batch.bytes().len();
             if batch.last_offset() < from {
                 range = range.end + bytes..range.end + bytes;
-            } else if batch.base_offset() < below && (total == 0 || total + bytes <= bytes_max) {
+            } else if batch.base_offset() < below && (!has_records || total + bytes <= bytes_max) {
+                has_records |= batch.record_count() > 0;
                 (range.end, total, next) =
                     (range.end + bytes, total + bytes, batch.last_offset().plus(1));
             } else {
@@ -81,13 +122,7 @@ pub(crate) fn read_cached(
         });
         aborted.extend(chunk.aborted.iter().filter(|one| one.first < next && one.last >= from));
         let progress = if next < chunk.end { Progress::Started } else { Progress::Finished };
-        if chunk.on_read(progress) {
-            let most = WINDOW_MAX.min(shard.remote.cache.window_max(chunk.bytes.len()));
-            let is_small = chunk.bytes.len()
-                < SMALL_CHUNK_BYTES.min(shard.node.config.remote.object_bytes / 16);
-            let growth = if is_small { 16 } else { 2 * chunk.window };
-            spawn(read_ahead(shard.rc(), id, chunk.end, most.min(growth * chunk.window)));
-        }
+        on_read(shard, id, &chunk, progress);
         if progress == Progress::Started {
             break;
         }
@@ -143,7 +178,10 @@ pub(super) fn report(shard: &Shard, id: TopicPartition, offset: Offset, failure:
 pub(super) fn see(shard: &Shard, hosted: &HostedPartition, head: &Rc<Head>) {
     if let Some(before) = hosted.tier.head().filter(|before| before.sequence < head.sequence) {
         let replaced = before.entries.iter().filter(|entry| !head.names(entry.name));
-        replaced.for_each(|entry| shard.remote.cache.forget(hosted.id, entry));
+        for entry in replaced {
+            shard.remote.cache.forget(hosted.id, entry);
+            hosted.tier.empty_ranges.borrow_mut().clear();
+        }
     }
     hosted.tier.see(head);
 }

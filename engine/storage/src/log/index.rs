@@ -8,6 +8,8 @@ use model::{Offset, RecordBatch};
 const MAGIC: &[u8; 8] = b"WEIRIDX1";
 const HEADER_BYTES: usize = 20;
 const ENTRY_BYTES: usize = 24;
+/// The first of several entries ends with this value if every batch of the segment has records.
+const NO_EMPTY_BATCH: u32 = 1;
 
 /// An index entry, which points at one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +34,8 @@ pub struct SegmentIndex {
     /// The length of the segment and the checksum of the headers from the last entry on, if the
     /// index file had that checksum.
     tail: Option<(u32, u32)>,
+    /// Whether a batch has no records, or the index file does not rule that out.
+    pub(crate) may_have_empty_batch: bool,
 }
 
 impl SegmentIndex {
@@ -71,6 +75,7 @@ impl SegmentIndex {
             self.chain = crc32c::Digest::default();
         }
         self.chain.update(header);
+        self.may_have_empty_batch |= header.ends_with(&[0; 4]);
         self.max_timestamp = self.max_timestamp.max(max_timestamp);
     }
 
@@ -143,8 +148,12 @@ impl SegmentIndex {
             out.extend_from_slice(&entry.position.to_be_bytes());
             out.extend_from_slice(&entry.max_timestamp_before.to_be_bytes());
             out.extend_from_slice(&entry.header_chain.to_be_bytes());
-            let tail = self.tail.filter(|_| Some(entry) == self.entries.last());
-            out.extend_from_slice(&tail.map_or(0, |(_, chain)| chain).to_be_bytes());
+            let extra = match Some(entry) {
+                it if it == self.entries.last() => self.tail.map_or(0, |(_, chain)| chain),
+                it if it == self.entries.first() && !self.may_have_empty_batch => NO_EMPTY_BATCH,
+                _ => 0,
+            };
+            out.extend_from_slice(&extra.to_be_bytes());
         }
         assert_eq!(
             out.len(),
@@ -176,6 +185,7 @@ impl SegmentIndex {
             max_timestamp_before: i64::from_be_bytes(bytes[8..16].try_into().expect("8 bytes")),
             header_chain: u32::from_be_bytes(bytes[16..20].try_into().expect("4 bytes")),
         };
+        let may_have_empty_batch = count > 1 && entries[20..24] != NO_EMPTY_BATCH.to_be_bytes();
         let entries: Vec<_> = entries.chunks_exact(ENTRY_BYTES).map(entry).collect();
         // Even with a valid checksum, reject entries that do not ascend or that point past the log.
         let ascend = |pair: &[IndexEntry]| {
@@ -188,7 +198,7 @@ impl SegmentIndex {
         let max_timestamp = entries.last().map_or(-1, |last| last.max_timestamp_before);
         let chain = u32::from_be_bytes(*body.last_chunk()?);
         let tail = (count > 0 && chain != 0).then_some((length as u32, chain));
-        Some(Self { entries, max_timestamp, chain: crc32c::Digest::default(), tail })
+        Some(Self { entries, max_timestamp, tail, may_have_empty_batch, ..Self::default() })
     }
 }
 

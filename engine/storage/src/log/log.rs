@@ -110,6 +110,8 @@ pub struct Log {
     pub(super) writes_behind: Cell<bool>,
     pub(super) background_sync: Cell<BackgroundSync>,
     holds_slabs: Cell<bool>,
+    /// Every batch from this offset on has records. It is unknown before the first append.
+    pub(super) empty_below: Cell<Option<Offset>>,
     /// The offset up to which the log is compacted. It is loaded on first use, and reset by a
     /// truncation.
     pub(super) cleaned_to: Cell<Option<Offset>>,
@@ -312,6 +314,7 @@ impl Log {
             writes_behind: Cell::new(false),
             background_sync: Cell::default(),
             holds_slabs: Cell::new(false),
+            empty_below: Cell::new(None),
             cleaned_to: Cell::new(None),
             stored_start: Cell::new(Offset::ZERO),
             deleted: Cell::new(false),
@@ -627,6 +630,8 @@ impl Log {
         active.append(&bytes[prefix.len()..], || fresh.pop());
         assert_eq!(fresh.bytes(), 0, "as many slabs as needed were taken");
         state.log_end = base.plus(i64::from(batch.last_offset_delta()) + 1);
+        let empty_end = (batch.record_count() == 0).then_some(state.log_end);
+        self.empty_below.set(empty_end.or(self.empty_below.get()).or(Some(base)));
         assert!(active.base <= base, "a batch lies in its segment");
         assert!(state.written.offset <= base, "nothing is written before it is appended");
         self.home.borrow().policy.on_appended(bytes.len());

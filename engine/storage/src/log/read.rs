@@ -146,7 +146,7 @@ impl Log {
             window = self.to_whole_intervals(index, start, window.min(size));
             let bytes = self.read_window_via(via, index, start, window).await?;
             let bytes = bytes.slice(0..self.bytes_with_intact_offsets(index, start, &bytes));
-            let (mut at, mut first, mut stop) = (0, None, 0);
+            let (mut at, mut first, mut whole) = (0, None, 0);
             let (mut has_records, mut next, mut due) = (false, offset, due);
             while let Some(total) = RecordBatch::total_bytes(&bytes[at..]) {
                 let Ok((batch, _)) = RecordBatch::split_first(&bytes[at..]) else {
@@ -176,12 +176,11 @@ impl Log {
                     // Do not count batches that the size limit excludes below.
                     if at + total - first_at <= bytes_max.max(first_total) {
                         has_records |= batch.record_count() > 0;
-                        next = batch.last_offset().plus(1);
+                        (next, whole) = (batch.last_offset().plus(1), at + total);
                     }
                 }
                 at += total;
-                stop = at;
-                if first.is_some_and(|(first_at, _)| stop - first_at >= bytes_max) {
+                if first.is_some_and(|(first_at, _)| at - first_at >= bytes_max) {
                     break;
                 }
             }
@@ -194,6 +193,8 @@ impl Log {
                 window = (window * 2).max(at + total + BATCH_HEADER_BYTES);
                 continue;
             };
+            // Another read continues one without records, which must not end in a partial batch.
+            let stop = if has_records { at } else { whole };
             let len = (stop - first_at).min(bytes_max.max(first_total));
             out.push(bytes.slice(first_at..first_at + len));
             return Ok(ReadOnce { bytes: len, has_records, next });

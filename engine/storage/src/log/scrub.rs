@@ -212,7 +212,8 @@ impl Log {
         self.end_flush(stored)
     }
 
-    /// Replaces a segment's index if its file is corrupt or contradicts the verified batches.
+    /// Replaces a segment's index if its file is corrupt or contradicts the verified batches, and
+    /// then returns its path. It also replaces one that needlessly prevents zero-copy sends.
     async fn check_index(&self, index: usize, scanner: Scanner) -> Option<PathBuf> {
         let path = self.state.borrow().segments[index].index_path(&self.dir());
         let position = scanner.position;
@@ -220,16 +221,21 @@ impl Log {
         if self.state.borrow().segments[index].compacted.is_some() {
             rebuilt.iter_mut().for_each(|own| own.seal(position));
         }
+        let is_sealed = index < self.state.borrow().written.segment
+            && position == self.state.borrow().segments[index].end;
+        let has_no_empty = is_sealed && rebuilt.as_ref().is_some_and(|it| !it.may_have_empty_batch);
+        let mut is_outdated = false;
         let is_intact = match fs::read_uncached(&path).await {
             // The active segment's index may have grown since the last step.
             Ok(bytes) => self.decode_index(index, &bytes).is_some_and(|stored| {
+                is_outdated = has_no_empty && stored.may_have_empty_batch;
                 let agrees =
                     |own: &SegmentIndex| stored.agrees_with(own) || own.agrees_with(&stored);
                 rebuilt.as_ref().is_none_or(agrees)
             }),
             Err(error) => error.kind() == ErrorKind::NotFound || fs::is_transient(&error),
         };
-        if is_intact {
+        if is_intact && !is_outdated {
             return None;
         }
         // The flush stores the index of the active segment under the same name.
@@ -246,9 +252,10 @@ impl Log {
                 rebuilt.is_some_and(|own| !own.agrees_with(loaded) && !loaded.agrees_with(&own))
             };
             segment.index.take_if(is_wrong);
+            segment.index.iter_mut().for_each(|it| it.may_have_empty_batch &= !has_no_empty);
         }
         let _ = self.end_flush(Ok(()));
-        is_replaced.then_some(path)
+        (is_replaced && !is_intact).then_some(path)
     }
 
     /// Records a corrupt range as a failed read would, so that `refill` can repair it from another

@@ -3,12 +3,13 @@
 use crate::log::log::{Log, LogState, Read, ReadEnd};
 use crate::log::segment::Header;
 use model::Offset;
+use model::limits::BATCH_HEADER_BYTES;
 use runtime::buffer::SharedBytes;
 
 impl Log {
     /// Reads from the tail cache. Appends to `out` the batch that holds `offset` and those after
-    /// it, below offset `below` and up to `bytes_max`. The first batch is returned whole even if it
-    /// is larger.
+    /// it, below offset `below` and up to `bytes_max`. The first batch with records is returned
+    /// whole even if it is larger, because some clients do not get past a response without records.
     ///
     /// # Panics
     /// If `below` is above the written offset.
@@ -26,27 +27,43 @@ impl Log {
     /// `None` if the batch is not cached.
     pub fn read_tail(
         &self,
-        offset: Offset,
+        mut offset: Offset,
         bytes_max: usize,
         below: Offset,
         out: &mut Vec<SharedBytes>,
     ) -> Option<ReadEnd> {
         let state = self.state.borrow();
         assert!(below <= state.safe().offset, "only written records are read");
-        if offset >= below {
-            return Some(ReadEnd { bytes: 0, end: offset });
+        let (mut empty_bytes, pieces) = (0, out.len());
+        while offset < below {
+            let index = state.segment_of(offset);
+            let found = state.locate_cached(index, offset).and_then(|(start, first)| {
+                state.segments[index].last_found.set((first.base_offset, start));
+                Some((start, first, state.end_cached(index, below)?))
+            });
+            let Some((start, first, end)) = found else {
+                out.truncate(pieces);
+                return None;
+            };
+            assert!(start <= end, "the range starts at or before its end");
+            let is_empty = first.bytes as usize == BATCH_HEADER_BYTES && start < end;
+            let left = if is_empty { 0 } else { bytes_max.saturating_sub(empty_bytes) };
+            let wanted = left.max(first.bytes as usize).min((end - start) as usize);
+            state.segments[index].share_cached(start, start + wanted as u32, out);
+            if !is_empty {
+                let limit = state.segments.get(index + 1).map_or(below, |it| it.base.min(below));
+                let end = if start + wanted as u32 == end { limit } else { offset.plus(1) };
+                return Some(ReadEnd { bytes: empty_bytes + wanted, end });
+            }
+            (empty_bytes, offset) = (empty_bytes + wanted, first.last_offset.plus(1));
         }
-        let index = state.segment_of(offset);
-        let (start, first) = state.locate_cached(index, offset)?;
-        state.segments[index].last_found.set((first.base_offset, start));
-        let end = state.end_cached(index, below)?;
-        assert!(start <= end, "the range starts at or before its end");
-        let wanted = bytes_max.max(first.bytes as usize).min((end - start) as usize);
-        let segment = &state.segments[index];
-        segment.share_cached(start, start + wanted as u32, out);
-        let is_whole = start + wanted as u32 == end;
-        let limit = state.segments.get(index + 1).map_or(below, |next| next.base.min(below));
-        Some(ReadEnd { bytes: wanted, end: if is_whole { limit } else { offset.plus(1) } })
+        Some(ReadEnd { bytes: empty_bytes, end: offset })
+    }
+
+    /// Whether a batch without records may be at or after this offset.
+    #[must_use]
+    pub fn may_have_empty_batch(&self, from: Offset) -> bool {
+        self.empty_below.get().is_none_or(|end| from < end)
     }
 }
 

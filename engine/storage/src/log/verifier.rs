@@ -80,18 +80,16 @@ pub(crate) struct Verifier {
     fed: usize,
     head: Head,
     crc: crc32c::Digest,
-    has_records: bool,
 }
 
 impl Verifier {
     pub(crate) fn new(offsets: Range<Offset>, room: u32, epoch: LeaderEpoch) -> Self {
         assert!(!offsets.is_empty() && room > 0, "there is a batch to verify");
         let (head, crc) = (Head([0; BATCH_HEADER_BYTES]), crc32c::Digest::default());
-        Self { offsets, room, epoch, fed: 0, head, crc, has_records: false }
+        Self { offsets, room, epoch, fed: 0, head, crc }
     }
 
-    /// Verifies the next bytes. With the last of them, it also requires a record, because some
-    /// clients do not get past a response of empty batches.
+    /// Verifies the next bytes.
     pub(crate) fn feed(&mut self, mut bytes: &[u8]) -> bool {
         assert!(self.fed + bytes.len() <= self.room as usize, "only the expected bytes are fed");
         while !bytes.is_empty() {
@@ -116,10 +114,9 @@ impl Verifier {
                 if self.crc.finish() != self.head.crc() {
                     return false;
                 }
-                self.has_records |= self.head.number(57) != [0; 4];
                 (self.offsets.start, self.room, self.fed) = (self.head.end(), self.room - total, 0);
             }
         }
-        self.room > 0 || self.offsets.is_empty() && self.has_records
+        self.room > 0 || self.offsets.is_empty()
     }
 }

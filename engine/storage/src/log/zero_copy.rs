@@ -6,7 +6,6 @@
 
 use crate::StorageError;
 use crate::directory::log_dir::DISK_READ_BYTES;
-use crate::log::index::SegmentIndex;
 use crate::log::log::Log;
 use crate::log::read::{Reading, Via};
 use crate::log::verifier::Verifier;
@@ -156,7 +155,8 @@ impl Log {
             return None;
         }
         assert!(segment.base <= offset, "the segment contains the offset");
-        let entries = segment.index.as_ref().map(SegmentIndex::entries)?;
+        // A response may have to omit empty batches, which only a copy can do.
+        let entries = segment.index.as_ref().filter(|it| !it.may_have_empty_batch)?.entries();
         let relative = offset.since(segment.base);
         let first = entries.partition_point(|entry| i64::from(entry.relative_offset) <= relative);
         let sealed_end = state.segments.get(index + 1).map(|next| (segment.end, next.base));

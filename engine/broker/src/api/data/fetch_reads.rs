@@ -1,6 +1,8 @@
 //! Path: hot. Reads the partitions of a Fetch request that this shard owns, from memory or disk.
 
 use crate::api::data::list_offsets::READ_COMMITTED;
+use crate::cluster::peers::ANY_REPLICA;
+use crate::fetch::empty_batches;
 use crate::fetch::pending_requests::Token;
 use crate::fetch::replica_sessions;
 use crate::fetch::shard_part::ShardPart;
@@ -178,12 +180,15 @@ fn start_read<'a>(
         return Started::Finished;
     };
     let (result, below) = check_partition(shard, &hosted, requested, fetch, params, part);
-    let offset = Offset(requested.fetch_offset);
+    let mut offset = Offset(requested.fetch_offset);
     if offset >= below {
         // Most partitions of a wide fetch have nothing new.
         part.push(index as u32, result, part.pieces.len());
         wait_unless_enough(&hosted, part, fetch, params);
         return Started::Finished;
+    }
+    if is_client(fetch) && hosted.is_remote(offset) {
+        offset = reads::skip_empty_chunks(shard, &hosted, offset, below);
     }
     let limit = |max: usize, used: usize| {
         let (left, wanted) = (max.saturating_sub(used), requested.partition_max_bytes.max(0));
@@ -219,6 +224,11 @@ fn start_read<'a>(
         }
         None => Started::NeedsDisk(read),
     }
+}
+
+/// Whether a fetch is from a client. Followers and repairs need the batches as they are stored.
+fn is_client(fetch: &FetchRequest<'_>) -> bool {
+    fetch.replica_id < 0 && fetch.replica_id != ANY_REPLICA
 }
 
 /// The read of one partition.
@@ -270,6 +280,9 @@ impl PartitionRead {
             part.respond_now = true;
         }
         if part.pieces.len() > first_piece {
+            if is_client(fetch) && self.hosted.log.may_have_empty_batch(self.offset) {
+                empty_batches::omit(&mut part.pieces, first_piece, &self.hosted.producers.borrow());
+            }
             let mut is_whole = part.keep_within(first_piece, self.memory_bytes_max());
             if fetch.replica_id >= 0 {
                 part.drop_partial_batch(first_piece, self.memory_bytes_max());
@@ -304,6 +317,9 @@ impl PartitionRead {
             match reads::read_cached(shard, self.hosted.id, offsets, bytes_max, &mut part.pieces) {
                 Ok(found) => aborted = found,
                 Err(error) => self.result = FetchResult::refused(error),
+            }
+            if is_client(fetch) {
+                empty_batches::omit(&mut part.pieces, first_piece, &self.hosted.producers.borrow());
             }
             part.keep_within(first_piece, bytes_max);
         }
