@@ -7,7 +7,7 @@ use crate::bench::{profile, scenarios};
 use crate::check::{self, javascript_lint, python_lint};
 use crate::compat::operations::{LAST_RELEASE, RELEASES, RELEASES_WITH_CHART, client_library};
 use crate::compat::{
-    alerts, connect, franz_go, java_suites, mixed_cluster, suite_sources, suites, tiered,
+    alerts, connect, franz_go, java_suites, mixed_cluster, replicas, suite_sources, suites, tiered,
 };
 use crate::release::{image, install_test};
 use crate::support::kafka;
@@ -132,6 +132,7 @@ fn of_suite(suite: &str) -> Vec<Tool> {
         "streams-smoke" => vec![tool(|| java_suites::classes(kafka::NEWEST))],
         "log-compaction-tester" => vec![tool(|| java_suites::classes(kafka::VERSION))],
         "connect" => vec![tool(connect::fetched), tool(kafka::libs)],
+        "replicas" => vec![clients, tool(node::modules), tool(replicas::kafka_go)],
         "serializers" => vec![python::SERIALIZERS.tool()],
         "kafka-python" => vec![source, python::PYTEST.tool()],
         "librdkafka" | "librdkafka-consumer" => vec![source, tool(kafka::libs)],

@@ -114,6 +114,7 @@ impl Part {
                 Xtask(&["compat", "rdkafka"], &["make"]),
                 Xtask(&["compat", "rskafka"], &[]),
                 Xtask(&["compat", "kgo"], &["go"]),
+                Xtask(&["compat", "replicas"], &["python3", "go", "node"]),
                 Xtask(&["procedures", "--client", "go"], &["go"]),
                 Xtask(&["compat", "streams-smoke"], JAVA),
                 Xtask(&["compat", "log-compaction-tester"], JAVA),

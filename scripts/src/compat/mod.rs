@@ -15,6 +15,7 @@ pub(crate) mod mixed_cluster;
 pub(crate) mod oauth;
 pub(crate) mod operations;
 pub(crate) mod quotas;
+pub(crate) mod replicas;
 pub(crate) mod secured_cluster;
 pub(crate) mod security;
 pub(crate) mod serializers;

@@ -1,9 +1,9 @@
 //! Container engines, and the programs and libraries that drive them in the tests of the image.
 
 use crate::support::kafka;
-use crate::support::steps::{self, Done, top, works};
-use crate::tools::install::{self, Tool, tool};
-use crate::tools::{conda, debian, node, python};
+use crate::support::steps::{top, works};
+use crate::tools::install::{Tool, tool};
+use crate::tools::{conda, debian, go, node, python};
 use std::path::PathBuf;
 
 const ENGINES: [(&str, &str); 5] = [
@@ -52,20 +52,6 @@ pub(crate) fn variables() -> Result<Vec<(&'static str, PathBuf)>, String> {
 
 /// Lints and builds the Go program that starts the image with Testcontainers.
 fn go_driver() -> Result<PathBuf, String> {
-    let home = top().join("target/compat/testcontainers-go");
-    let files = [
-        ("go.mod", "scripts/pins/testcontainers-go"),
-        ("go.sum", "scripts/pins/testcontainers-go"),
-        ("driver.go", "engine/testing/system/operations/testcontainers_drivers"),
-    ];
-    let read = |(name, dir): &(&str, &str)| steps::read(&top().join(dir).join(name));
-    let texts = files.iter().map(read).collect::<Result<Vec<_>, _>>()?;
-    install::once(&home, &texts.concat(), || -> Done {
-        for ((name, _), text) in files.iter().zip(&texts) {
-            steps::write(&home.join(name), text)?;
-        }
-        install::download(&home, "go", &["build", "-buildvcs=false", "-o", "driver"])?;
-        install::download(&home, "go", &["vet"])
-    })?;
-    Ok(home.join("driver"))
+    let dir = "engine/testing/system/operations/testcontainers_drivers";
+    go::program("testcontainers-go", dir, "driver")
 }

@@ -6,6 +6,7 @@ pub(crate) mod conda;
 pub(crate) mod crates;
 pub(crate) mod debian;
 pub(crate) mod engines;
+pub(crate) mod go;
 pub(crate) mod install;
 pub(crate) mod kubernetes;
 pub(crate) mod node;
