@@ -24,5 +24,6 @@ mod shadow;
 mod shard;
 mod share_groups;
 
+pub use coordinator::read_state_record;
 pub use error::BrokerError;
 pub use partitions::producer_state::read_snapshot;

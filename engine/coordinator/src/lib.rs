@@ -56,3 +56,4 @@ pub use transaction::{EPOCH_LAST, TransactionState};
 pub use transaction_coordinator::{
     ClientVersion, PendingMarkers, TransactionConfig, TransactionCoordinator, TransactionEffects,
 };
+pub use transaction_records::read_state_record;

@@ -511,6 +511,39 @@ impl TransactionCoordinator {
         self.transactions.get(id).is_some_and(|transaction| transaction.state.is_ending())
     }
 
+    /// Whether the coordinator has yet to send a marker for this producer epoch to the partition.
+    #[must_use]
+    pub fn owes_marker(&self, id: &str, producer: Producer, partition: &(String, i32)) -> bool {
+        self.transactions.get(id).is_some_and(|one| {
+            let bumps = i32::from(one.producer.epoch) - i32::from(producer.epoch);
+            (0..=one.state.is_ending().into()).contains(&bumps)
+                && one.partitions.contains(partition)
+        })
+    }
+
+    /// Fences a producer epoch in which a decision is lost, so that no commit succeeds in it.
+    ///
+    /// # Errors
+    /// `ConcurrentTransactions` while a transaction of that epoch is ending.
+    pub fn fence(
+        &mut self,
+        now: Now,
+        id: &str,
+        producer: Producer,
+        fresh: ProducerId,
+    ) -> Result<(), ErrorCode> {
+        let held = self.transactions.get_mut(id).filter(|one| one.producer.id == producer.id);
+        let Some(transaction) = held.filter(|one| one.producer.epoch <= producer.epoch) else {
+            return Ok(());
+        };
+        if transaction.state.is_ending() {
+            return Err(ErrorCode::ConcurrentTransactions);
+        }
+        transaction.producer = producer;
+        self.prepare(now, id, false, true, false, fresh);
+        Ok(())
+    }
+
     /// Lists the transactional ids that match all filters: state, producer id, and more than
     /// `running_ms` since the start. An empty or negative filter matches everything.
     #[must_use]

@@ -4,6 +4,7 @@
 
 use crate::log_record::LogRecord;
 use crate::transaction::{Transaction, TransactionState};
+use model::decision::{Decision, StateRecord};
 use model::varint::put_unsigned;
 use model::{Producer, ProducerId};
 use std::collections::BTreeSet;
@@ -83,6 +84,23 @@ pub(crate) fn read_transaction(
     }
     let id = key.string(false)?.ok_or(WireError::Null)?.to_owned();
     Ok(Some((id, value.map(read_value).transpose()?)))
+}
+
+/// Decodes a record of `__transaction_state` for the search of a decision.
+#[must_use]
+pub fn read_state_record(key: &[u8], value: &[u8]) -> Option<StateRecord> {
+    let transaction = read_transaction(key, Some(value)).ok()??.1?;
+    let commit = match transaction.state {
+        TransactionState::PrepareCommit | TransactionState::CompleteCommit => Some(true),
+        TransactionState::PrepareAbort | TransactionState::CompleteAbort => Some(false),
+        _ => None,
+    };
+    Some(StateRecord {
+        producer: transaction.producer,
+        decision: commit.map(|commit| Decision { commit, decided_ms: transaction.updated_ms }),
+        bumps_epoch: transaction.client_version >= 2,
+        partitions: Vec::from_iter(transaction.partitions),
+    })
 }
 
 fn read_value(value: &[u8]) -> Result<Transaction, WireError> {

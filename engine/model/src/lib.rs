@@ -9,6 +9,7 @@ pub mod batch_rewrite;
 pub mod calendar;
 pub mod compression;
 pub mod crc32c;
+pub mod decision;
 pub mod error_code;
 pub mod ids;
 pub mod limits;

@@ -87,7 +87,7 @@ pub struct Head {
     pub horizon_ms: i64,
     /// The start offsets of the leader epochs that have records in `start..end`.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
-    /// Transactions that a restore or an unclean leader aborted, which the footers do not list.
+    /// Transactions that a restore aborted, which the footers do not list.
     pub aborted: Vec<Aborted>,
     /// The objects, in the order of their offsets.
     pub entries: Vec<Entry>,

@@ -1,7 +1,7 @@
 //! `weir inspect` and `weir repair`, which decode, check and repair the data directories of stopped
 //! nodes.
 
-use broker::read_snapshot;
+use broker::{read_snapshot, read_state_record};
 use runtime::{Io, Runtime};
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
@@ -77,7 +77,15 @@ pub(crate) fn repair(dirs: &[PathBuf], only: &[String], mode: Mode) -> ExitCode 
         say!("{line}");
     };
     let repaired = on_runtime(
-        Repair { mode, only, print: &print, is_hidden: &is_hidden, read_snapshot }.run(dirs),
+        Repair {
+            mode,
+            only,
+            print: &print,
+            is_hidden: &is_hidden,
+            read_snapshot,
+            read_state_record,
+        }
+        .run(dirs),
     );
     match repaired {
         Some(Ok(false)) => ExitCode::SUCCESS,

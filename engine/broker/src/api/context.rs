@@ -748,6 +748,14 @@ impl Transactions<'_> {
         state_log::step_at_all(self.0, step).await
     }
 
+    /// The outcomes of the doubted transactions that this broker coordinates.
+    pub(crate) async fn outcomes(
+        self,
+        doubted: Vec<wire::messages::DoubtedTransaction>,
+    ) -> Vec<wire::messages::TransactionOutcome> {
+        crate::coordinators::outcomes::find(self.0, doubted).await
+    }
+
     /// Commits or aborts a transaction. On return the outcome is durable, and the markers are
     /// usually written.
     pub(crate) async fn end(

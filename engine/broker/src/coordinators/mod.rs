@@ -4,7 +4,9 @@
 //! module does the I/O.
 
 pub(crate) mod groups;
+mod lost_markers;
 pub(crate) mod migration;
+pub(crate) mod outcomes;
 pub(crate) mod registry;
 pub(crate) mod share_coordinator;
 pub(crate) mod share_states;

@@ -30,4 +30,5 @@ pub(crate) const COORDINATORS: &[CoordinatorKind] = &[
 /// Spawns the periodic maintenance task of each coordinator type.
 pub(crate) fn spawn_maintenance(shard: &Rc<Shard>) {
     COORDINATORS.iter().for_each(|kind| spawn((kind.run_maintenance)(Rc::clone(shard))));
+    spawn(super::lost_markers::restore(Rc::clone(shard)));
 }

@@ -43,6 +43,9 @@ const MARKER_COMMIT_TIMEOUT: Duration = Duration::from_millis(2_500);
 const END_TXN_WAIT: Duration = Duration::from_secs(2);
 /// The time for which a completion record waits to share the fsync of the next record.
 const COMPLETION_LINGER: Duration = Duration::from_millis(50);
+/// The time for which a producer's writes and markers wait for the restoration of a lost marker.
+/// Afterwards they continue the open transaction, as in Kafka.
+const LOST_MARKER_WAIT: Duration = Duration::from_secs(2);
 /// The interval at which idle transactional IDs and producer IDs are expired.
 const EXPIRATION_INTERVAL: Duration = Duration::from_secs(600);
 /// The number of transaction coordinator epochs that each start of a standalone broker reserves.
@@ -327,12 +330,32 @@ pub(crate) async fn write_markers(
     partitions.iter().map(|id| results[id]).collect()
 }
 
+/// Waits while one of these partitions may have lost the last marker of its producer, so that the
+/// producer's next transaction does not merge with the earlier one.
+async fn until_markers_restored(
+    shard: &Shard,
+    targets: impl Iterator<Item = (TopicPartition, ProducerId)>,
+) {
+    let deadline = clock::now() + LOST_MARKER_WAIT;
+    for (id, producer) in targets {
+        while shard.hosted(id).is_some_and(|it| it.producers.doubted_from(producer).is_some())
+            && clock::now() < deadline
+        {
+            timer::sleep(LOST_MARKER_WAIT / 200).await;
+        }
+    }
+}
+
 async fn write_owned_markers(
     shard: Rc<Shard>,
     marker: (Marker, i64),
     partitions: Vec<TopicPartition>,
     writer: MarkerOrigin,
 ) -> Vec<(TopicPartition, Result<(), ErrorCode>)> {
+    if matches!(writer, MarkerOrigin::Coordinator | MarkerOrigin::CoordinatorWithNewEpoch) {
+        until_markers_restored(&shard, partitions.iter().map(|id| (*id, marker.0.producer.id)))
+            .await;
+    }
     // The markers of data partitions are all appended before the first wait, so that they share one
     // fsync.
     let (mut begun, mut groups, mut results) = (Vec::new(), Vec::new(), Vec::new());
@@ -417,9 +440,9 @@ pub(crate) async fn verify(
             continue;
         }
         let begun = if owner == shard.id() {
-            take_guards(shard, &theirs)
+            take_guards(shard, &theirs).await
         } else {
-            shard.call(owner, move |there| async move { take_guards(&there, &theirs) }).await
+            shard.call(owner, move |there| async move { take_guards(&there, &theirs).await }).await
         };
         for (w, guard) in begun {
             match guard {
@@ -557,10 +580,11 @@ async fn verify_locally(
 }
 
 /// Takes a verification guard for each partition in which the producer has no open transaction.
-fn take_guards(
+async fn take_guards(
     shard: &Shard,
     written: &[Target],
 ) -> Vec<(Target, Result<VerificationGuard, ErrorCode>)> {
+    until_markers_restored(shard, written.iter().map(|w| (w.id, w.producer.id))).await;
     let now_ms = clock::unix_ms();
     let begin = |w: &Target| {
         // The partition is rejected now. This broker may lead it by the time of the append, which

@@ -227,7 +227,14 @@ impl HostedPartition {
         host.check_leads(self.id)?.map_or(Ok(()), Replication::check_in_sync)?;
         let marker = &match writer {
             MarkerOrigin::Coordinator | MarkerOrigin::CoordinatorWithNewEpoch => *marker,
-            MarkerOrigin::Operator => self.producers.borrow().by_operator(*marker),
+            MarkerOrigin::Recovery(first)
+                if self.producers.doubted_from(marker.producer.id) != Some(first) =>
+            {
+                return Err(ErrorCode::InvalidTxnState);
+            }
+            MarkerOrigin::Operator | MarkerOrigin::Recovery(_) => {
+                self.producers.borrow().by_operator(*marker)
+            }
         };
         self.producers.borrow().check_marker(marker)?;
         if writer == MarkerOrigin::CoordinatorWithNewEpoch

@@ -99,6 +99,8 @@ pub(crate) enum MarkerOrigin {
     /// An operator who sends WriteTxnMarkers. The marker never raises the coordinator epoch, so
     /// that it cannot fence the real coordinator.
     Operator,
+    /// The leader, which restores the lost marker of the transaction that starts at this offset.
+    Recovery(Offset),
 }
 
 /// A replica with its log, its replication and producer state, and the requests that wait for it.

@@ -201,7 +201,7 @@ impl Stored {
                 log.append(gap, at, epoch)?;
             }
             let appended = (log.log_end().since(self.end) as usize).min(self.markers.len());
-            abort(log, &self.markers[appended..], self.marker_epoch).await?;
+            append_markers(log, &self.markers[appended..], self.marker_epoch).await?;
         }
         log.delete_below(self.end.max(self.start).min(log.log_end())).await
     }
@@ -220,11 +220,11 @@ pub(crate) fn open_transactions(producers: &Producers, end: Offset) -> Vec<(Mark
     open.zip(0..).map(abort).collect()
 }
 
-/// Appends these abort markers to a log that nothing else uses, and fsyncs them.
+/// Appends these markers to a log that nothing else uses, and fsyncs them.
 ///
 /// # Errors
 /// The write or the fsync fails.
-pub(crate) async fn abort(
+pub(crate) async fn append_markers(
     log: &Log,
     markers: &[Marker],
     epoch: LeaderEpoch,

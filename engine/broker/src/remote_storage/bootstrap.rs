@@ -9,8 +9,8 @@ use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use config::logging::{info, warning};
 use model::{LeaderEpoch, Marker, Offset, TopicPartition};
-use partition::{Aborted, Producers};
-use remote_storage::failure::Failure;
+use partition::Producers;
+use remote_storage::failure::{Failure, unless_lost};
 use remote_storage::holdings::Holdings;
 use remote_storage::objects::{Archive, StoredHead};
 use remote_storage::rebuild::Inventory;
@@ -41,13 +41,12 @@ async fn install(
     (hosted, log_end): (&Rc<HostedPartition>, Offset),
     head: &Head,
     producers: &Producers,
-    aborts_in: Option<LeaderEpoch>,
 ) -> Result<(), Failure> {
     let _route = shard.routes.enter(Traffic::Fetch, Scope::Partition(hosted.id)).await;
     if hosted.role() != Role::Follower || hosted.is_closing() || hosted.log.log_end() != log_end {
         return Err(Failure::Ended);
     }
-    shard.reopen(hosted, remote_log::install(&hosted.log, head, producers, aborts_in)).await?;
+    shard.reopen(hosted, remote_log::install(&hosted.log, head, producers, None)).await?;
     shard.node.remote.bootstraps.fetch_add(1, Relaxed);
     shard.membership.changed.notify();
     info!("The replica starts from the bucket.", partition = hosted.name, offset = head.end);
@@ -86,7 +85,7 @@ pub(super) async fn follow(
     match hosted.log.log_end() {
         Offset::ZERO => {
             shard.remote.bootstrapped.borrow_mut().insert(hosted.id, (epoch, head.end));
-            install(shard, (hosted, Offset::ZERO), &head, &producers, None).await
+            install(shard, (hosted, Offset::ZERO), &head, &producers).await
         }
         end if end < local_start => discard(shard, hosted, epoch, Offset(local_start.0 - 1)).await,
         _ => Ok(()),
@@ -105,7 +104,7 @@ pub(super) async fn reconcile(
         (shard.remote.despite_pause().await?, hosted.id, hosted.log.log_end());
     let writer = Writer { generation: archive.generation, epoch, token: shard.node.remote.token() };
     let stored = Box::pin(complete_head(shard, &archive, id)).await?;
-    let mut head = Head::clone(&stored.head);
+    let head = Head::clone(&stored.head);
     eviction::evict_gaps(&archive, hosted, &head).await?;
     let differs = match agreement::check(shard, hosted, &head).await {
         Err(Failure::Mismatch(_)) => head.end >= hosted.log.log_start(),
@@ -116,15 +115,15 @@ pub(super) async fn reconcile(
         log_end == Offset::ZERO || hosted.tier.recorded.get().was_repaired() && log_end < head.end;
     let adopts = differs && (is_prefix || is_unclean(shard, hosted));
     let Some(last) = head.entries.last().filter(|_| adopts) else {
-        return lead(shard, hosted, (&archive, &stored), writer).await;
+        let markers =
+            if differs { Vec::new() } else { lost_markers(&archive, hosted, &head).await? };
+        archive.swap(id, &stored, writer, head).await?;
+        return lead(shard, (hosted, log_end), epoch, &markers).await;
     };
     let producers = archive.producers(id, last).await?;
-    list_as_aborted(&mut head, &remote_log::open_transactions(&producers, stored.head.end));
     let head = archive.swap(id, &stored, writer, head).await?.head;
     if is_prefix {
-        // A standalone broker leads in an epoch above those in its log.
-        let aborts_in = if shard.node.is_in_cluster() { epoch } else { LeaderEpoch(0) };
-        return install(shard, (hosted, log_end), &head, &producers, Some(aborts_in)).await;
+        return install(shard, (hosted, log_end), &head, &producers).await;
     }
     warning!(
         "The uncleanly elected leader lacks records that the bucket has; it discards its log and \
@@ -175,43 +174,49 @@ fn is_unclean(shard: &Shard, hosted: &HostedPartition) -> bool {
         .is_some_and(|placed| placed.is_recovering)
 }
 
-/// Lists these open transactions as aborted in the head object (the partition's manifest). This
-/// overrides the footers of the data objects, which were written when the transactions had other
-/// outcomes.
-fn list_as_aborted(head: &mut Head, open: &[(Marker, Aborted)]) {
-    for (_, aborted) in open.iter().filter(|(_, aborted)| aborted.first < head.end) {
-        head.aborted.retain(|known| known.first != aborted.first);
-        head.aborted.push(*aborted);
-    }
+/// The markers of the open transactions that start in the bucket. A leader uploads only decided
+/// transactions, and a footer lists the aborted ones, unless compaction or a repair has written it.
+async fn lost_markers(
+    archive: &Archive,
+    hosted: &HostedPartition,
+    head: &Head,
+) -> Result<Vec<Marker>, Failure> {
+    let mut open = remote_log::open_transactions(&hosted.producers.borrow(), head.end);
+    open.retain(|(_, span)| span.first < head.end);
+    let Some(last) = head.entries.last().filter(|_| !open.is_empty()) else {
+        return Ok(Vec::new());
+    };
+    let Some(footer) = unless_lost(archive.footer(hosted.id, last).await)? else {
+        return Ok(Vec::new());
+    };
+    // The marker that a repair has removed may precede the last object.
+    let producers = unless_lost(archive.producers(hosted.id, last).await)?.unwrap_or_default();
+    open.retain(|(_, span)| producers.iter().any(|one| one.open_since == Some(span.first)));
+    let lists_all = !last.name.is_filler() && head.cleaned_to <= last.base();
+    let decided = open.into_iter().filter_map(|(marker, span)| {
+        let mut aborted = footer.aborted.iter().chain(&head.aborted);
+        let commit = !aborted.any(|one| one.producer == span.producer && one.last >= span.first);
+        (lists_all || !commit).then_some(Marker { commit, ..marker })
+    });
+    Ok(decided.collect())
 }
 
-/// Takes over the head object (the partition's manifest) for a new leader that keeps its local log.
-/// The log's open transactions are aborted first, because their markers may have been in the lost
-/// records, and no coordinator would write them again.
+/// Appends `markers` and lets the replica lead, unless its log no longer ends at `log_end`.
 async fn lead(
     shard: &Rc<Shard>,
-    hosted: &Rc<HostedPartition>,
-    (archive, stored): (&Archive, &StoredHead),
-    writer: Writer,
+    (hosted, log_end): (&Rc<HostedPartition>, Offset),
+    epoch: LeaderEpoch,
+    markers: &[Marker],
 ) -> Result<(), Failure> {
-    let (mut head, log_end) = (Head::clone(&stored.head), hosted.log.log_end());
-    let mut open = remote_log::open_transactions(&hosted.producers.borrow(), log_end);
-    // A repair that only leaves gaps has put the lost markers into them.
-    let recorded = hosted.tier.recorded.get();
-    if recorded.gaps_below.is_some() && !recorded.is_truncated && !is_unclean(shard, hosted) {
-        open.clear();
-    }
-    list_as_aborted(&mut head, &open);
-    archive.swap(hosted.id, stored, writer, head).await?;
     let _route = shard.routes.enter(Traffic::Fetch, Scope::Partition(hosted.id)).await;
     if hosted.role() != Role::Follower || hosted.is_closing() || hosted.log.log_end() != log_end {
         return Err(Failure::Ended);
     }
     let epoch = match shard.node.is_in_cluster() {
-        true => writer.epoch,
+        true => epoch,
         false => hosted.log.latest_epoch().unwrap_or_default(),
     };
-    if open.is_empty() && shard.node.is_in_cluster() {
+    if markers.is_empty() && shard.node.is_in_cluster() {
         hosted.tier.forget_repair(&hosted.log).await?;
         hosted.tier.compared_in.set(Some(epoch));
         if !hosted.is_closing() {
@@ -219,11 +224,10 @@ async fn lead(
         }
         return Ok(());
     }
-    let markers: Vec<Marker> = open.into_iter().map(|(marker, _)| marker).collect();
     let work = async {
-        remote_log::abort(
+        remote_log::append_markers(
             &hosted.log,
-            &markers,
+            markers,
             epoch.max(hosted.log.latest_epoch().unwrap_or(epoch)),
         )
         .await?;

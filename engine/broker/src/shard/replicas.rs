@@ -156,9 +156,20 @@ impl Shard {
         let hosted = Rc::new(hosted);
         self.change_hosted(id).insert(id, Rc::clone(&hosted));
         match role {
-            Role::Leader => self.create_coordinator(&hosted, topic),
+            Role::Leader => {
+                self.doubt_transactions(&hosted);
+                self.create_coordinator(&hosted, topic);
+            }
             Role::Follower => self.take_role(&hosted),
             Role::Shadow => {}
+        }
+    }
+
+    /// Has a leader that may have lost markers request the outcomes of its open transactions.
+    fn doubt_transactions(&self, hosted: &HostedPartition) {
+        if hosted.producers.doubt_open_transactions() {
+            self.membership.doubting.borrow_mut().insert(hosted.id);
+            self.membership.changed.notify();
         }
     }
 
@@ -190,6 +201,9 @@ impl Shard {
                     // Clients may have learned of this leadership first, so a producer's earlier
                     // batch may just have been rejected here.
                     hosted.rejections.note(None, ErrorCode::NotLeaderOrFollower);
+                }
+                if placed.in_sync.len() == 1 {
+                    self.doubt_transactions(hosted);
                 }
                 self.create_coordinator(hosted, topic);
                 // The coordinator loads at once, because the previous leader may have left work

@@ -1,6 +1,8 @@
 //! Tests of the transaction coordinator.
 
 use super::*;
+use model::decision::{DecisionSearch, OpenTransaction};
+use model::{BatchBuilder, Compression, RecordBatch};
 
 const T: &str = "t";
 
@@ -409,4 +411,73 @@ fn producer_id_0_epoch_0_means_none_unless_it_was_allocated() {
     assert_eq!(harness.init(Some(zero)), Ok(at(zero, 1)), "a retry returns the same epoch");
     assert_eq!(harness.init(None), Ok(at(zero, 2)));
     assert_eq!(harness.init(Some(zero)), Err(ErrorCode::ProducerFenced));
+}
+
+/// Searches for a decision in these records, of which `None` is a corrupt one.
+fn search<'r>(
+    open: OpenTransaction,
+    log: impl Iterator<Item = Option<&'r LogRecord>>,
+) -> Option<bool> {
+    let (mut searches, mut builder) =
+        ([DecisionSearch::new(open, ("a".into(), 0))], BatchBuilder::default());
+    for record in log {
+        let batch = record.map(|record| {
+            builder.begin(0);
+            builder.push(0, Some(&record.key), record.value.as_deref(), &[]);
+            RecordBatch::split_first(builder.finish(Compression::None)).unwrap().0
+        });
+        DecisionSearch::on_batch(&mut searches, batch, crate::read_state_record);
+    }
+    searches[0].decision(false).map(|decision| decision.commit)
+}
+
+#[test]
+fn search_finds_each_decision_and_never_that_of_another_transaction() {
+    for (version, history) in [ClientVersion::V1, ClientVersion::V2]
+        .into_iter()
+        .flat_map(|it| (0..256).map(move |n| (it, n)))
+    {
+        let (mut harness, mut all, mut previous_marker_ms) = (Harness::new(), Vec::new(), i64::MIN);
+        let mut producer = harness.init(None).unwrap();
+        // Each of four transactions commits, aborts, times out or avoids the partition. A fifth is open.
+        for kind in [0, 2, 4, 6].map(|shift| history >> shift & 3).into_iter().chain([4]) {
+            harness.now.unix_ms += 10;
+            let partitions = [("a".to_owned(), i32::from(kind == 3))];
+            harness
+                .coordinator
+                .add_partitions(harness.now, T, producer, &partitions, version)
+                .unwrap();
+            let open = OpenTransaction {
+                producer,
+                previous_marker_ms,
+                first_batch_ms: harness.now.unix_ms,
+            };
+            match kind {
+                2 => harness.coordinator.on_time(Now { ms: 60_000, ..harness.now }, || None),
+                4 => {}
+                _ => producer = harness.end(producer, kind != 1, version).unwrap(),
+            }
+            harness.settle();
+            let ending = (kind != 4).then(|| harness.complete());
+            if kind != 3 {
+                all.push((open, ending.map(|it| it.marker.commit)));
+                previous_marker_ms = harness.now.unix_ms;
+            }
+            if kind == 2 {
+                producer = harness.init(None).unwrap();
+            }
+        }
+        let (log, (last, _)) = (&harness.log, all[all.len() - 1]);
+        let in_new_topic = OpenTransaction { previous_marker_ms: i64::MIN, ..last };
+        assert_eq!(search(in_new_topic, log.iter().map(Some)), None);
+        for (open, outcome) in all {
+            assert_eq!(search(open, log.iter().map(Some)), outcome, "{version:?} {history}");
+            for lost in 0..log.len() {
+                let corrupt = log.iter().enumerate().map(|(at, it)| (at != lost).then_some(it));
+                for found in [search(open, log[lost..].iter().map(Some)), search(open, corrupt)] {
+                    assert!(found.is_none() || found == outcome, "{version:?} {history} {lost}");
+                }
+            }
+        }
+    }
 }

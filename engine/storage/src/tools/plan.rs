@@ -74,9 +74,11 @@ impl Plan {
         dir: &Path,
         notes: &PartitionNotes,
         read_snapshot: ReadSnapshot,
+        transactions: Transactions,
     ) -> Result<Self, StorageError> {
         let log = Examination::of(dir, notes).await?;
-        let mut plan = Self { dir: dir.to_owned(), notes: log.notes.clone(), ..Self::default() };
+        let mut plan =
+            Self { dir: dir.to_owned(), notes: log.notes.clone(), transactions, ..Self::default() };
         plan.is_missing = fs::list(dir).is_err();
         plan.corrupt_files.extend(side_files::corrupt(dir).await.iter().map(|name| dir.join(name)));
         let snapshot = fs::read(&dir.join(PRODUCERS_FILE)).await.unwrap_or_default();
@@ -175,6 +177,28 @@ impl Plan {
         };
         let with = self.transactions.fill(&offsets, &remains, &scan.scanner);
         Ok(Edit { defect, offsets, positions, with })
+    }
+
+    /// Reads the log again, and visits its batches, with `None` in place of the corrupt ones.
+    pub(super) async fn visit(
+        &self,
+        notes: &PartitionNotes,
+        mut visit: impl FnMut(Option<RecordBatch<'_>>),
+    ) -> Result<(), StorageError> {
+        let log = Examination::of(&self.dir, notes).await?;
+        for number in 0..log.segments.len() {
+            let mut scan = log.scan(number).await?;
+            while let Some(piece) = scan.next().await? {
+                match piece {
+                    Piece::Intact(at) => {
+                        let bytes = scan.source.read(at).await?;
+                        visit(RecordBatch::split_first(&bytes).ok().map(|(batch, _)| batch));
+                    }
+                    Piece::Corrupt(..) => visit(None),
+                }
+            }
+        }
+        Ok(())
     }
 
     /// All edits in the order of the log, each with its segment.

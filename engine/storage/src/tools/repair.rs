@@ -10,9 +10,11 @@ use crate::directory::superblock::Superblock;
 use crate::journal::replay::{PartitionNotes, Replay, replay_known};
 use crate::log::left_tails::LeftTails;
 use crate::log::side_files::REMOTE_FILE;
+use crate::tools::gap::Transactions;
 pub use crate::tools::gap::{KnownTransactions, ReadSnapshot};
 use crate::tools::plan::{Defect, Plan, SKIPPED_OFFSETS};
 use crate::tools::rewrite::{self, Chosen};
+use model::decision::{DecisionSearch, ReadStateRecord};
 use model::{Offset, TopicPartition};
 use runtime::fs;
 use std::collections::BTreeSet;
@@ -50,6 +52,8 @@ pub struct Repair<'a> {
     pub is_hidden: &'a dyn Fn(&Path, &LeftTails) -> bool,
     /// Supplies the outcome of transactions whose markers are lost.
     pub read_snapshot: ReadSnapshot,
+    /// Supplies the outcomes that no producer snapshot has.
+    pub read_state_record: ReadStateRecord,
 }
 
 macro_rules! say {
@@ -72,6 +76,19 @@ struct Held<'a> {
     /// The partitions that are in it, or were until their directory was lost.
     partitions: BTreeSet<TopicPartition>,
     _lock: runtime::file::File,
+}
+
+/// What a repair has read of a log directory, before it changes any.
+struct Examined {
+    replay: Replay,
+    left: LeftTails,
+    plans: Vec<(TopicPartition, Plan)>,
+}
+
+impl Examined {
+    fn notes_of(&self, id: TopicPartition) -> PartitionNotes {
+        PartitionNotes { kept: self.left.of(id), ..self.replay.notes_of(id) }
+    }
 }
 
 impl Repair<'_> {
@@ -99,6 +116,7 @@ impl Repair<'_> {
             say!(self, "{count} partitions are in other log directories, and were not checked");
         }
         let (mut remains, mut reported, last) = (false, Vec::new(), held.len().saturating_sub(1));
+        let mut examined = Vec::new();
         for (number, dir) in held.iter_mut().enumerate() {
             let mut replay = replay_known(dir.path, &dir.superblock.journals).await?;
             replay.set_clean(dir.superblock.clean);
@@ -106,7 +124,11 @@ impl Repair<'_> {
                 |id: &TopicPartition| number == last || replay.notes_of(*id).durable().0 > 0;
             dir.partitions.extend(absent.iter().copied().filter(was_here));
             absent.retain(|id| !dir.partitions.contains(id));
-            remains |= self.repair_directory(dir, replay, &catalog, &mut reported).await?;
+            examined.push(self.examine(dir, replay).await?);
+        }
+        self.find_decisions(&mut examined, &catalog).await?;
+        for (dir, found) in held.iter().zip(examined) {
+            remains |= self.repair_directory(dir, found, &catalog, &mut reported).await?;
         }
         for name in self.only.iter().filter(|name| !reported.contains(*name)) {
             say!(self, "{name}: no corruption found");
@@ -120,23 +142,64 @@ impl Repair<'_> {
         Ok(remains)
     }
 
+    async fn examine(&self, dir: &Held<'_>, replay: Replay) -> Result<Examined, StorageError> {
+        let left = LeftTails::examine(&[(dir.path.to_owned(), dir.superblock.directory_id)]).await;
+        let mut found = Examined { replay, left, plans: Vec::new() };
+        for id in &dir.partitions {
+            let (path, notes) =
+                (dir.path.join("partitions").join(id.to_string()), found.notes_of(*id));
+            let plan = Plan::of(&path, &notes, self.read_snapshot, Transactions::default()).await?;
+            found.plans.push((*id, plan));
+        }
+        Ok(found)
+    }
+
+    /// Looks up the transactions of unknown outcome in the local replicas of `__transaction_state`,
+    /// and plans the repair of their partitions again.
+    async fn find_decisions(
+        &self,
+        dirs: &mut [Examined],
+        catalog: &Catalog,
+    ) -> Result<(), StorageError> {
+        let topic_of = |id: &TopicPartition| {
+            catalog.topics.iter().find(|topic| topic.id == id.topic_id).map_or("", |it| &*it.name)
+        };
+        let plans = || dirs.iter().flat_map(|dir| dir.plans.iter().map(move |one| (dir, one)));
+        let mut searches = Vec::from_iter(plans().flat_map(|(_, (id, plan))| {
+            let unknown = plan.transactions.unknown.iter();
+            unknown.map(|one| DecisionSearch::new(one.open, (topic_of(id).into(), id.partition.0)))
+        }));
+        for (dir, (id, plan)) in plans() {
+            if !searches.is_empty() && topic_of(id) == "__transaction_state" {
+                let (notes, read) = (dir.notes_of(*id), self.read_state_record);
+                plan.visit(&notes, |batch| DecisionSearch::on_batch(&mut searches, batch, read))
+                    .await?;
+            }
+        }
+        for dir in dirs {
+            for (id, mut plan) in std::mem::take(&mut dir.plans) {
+                let own = Vec::from_iter(searches.drain(..plan.transactions.unknown.len()));
+                if !own.is_empty() {
+                    let decided = plan.transactions.decided(&own);
+                    plan =
+                        Plan::of(&plan.dir, &dir.notes_of(id), self.read_snapshot, decided).await?;
+                }
+                dir.plans.push((id, plan));
+            }
+        }
+        Ok(())
+    }
+
     async fn repair_directory(
         &self,
         dir: &Held<'_>,
-        mut replay: Replay,
+        Examined { mut replay, left, mut plans }: Examined,
         catalog: &Catalog,
         reported: &mut Vec<String>,
     ) -> Result<bool, StorageError> {
-        let left = LeftTails::examine(&[(dir.path.to_owned(), dir.superblock.directory_id)]).await;
-        let (mut plans, mut segments, mut bytes) = (Vec::new(), 0, 0);
-        for id in &dir.partitions {
-            let notes = PartitionNotes { kept: left.of(*id), ..replay.notes_of(*id) };
-            let path = dir.path.join("partitions").join(id.to_string());
-            let plan = Plan::of(&path, &notes, self.read_snapshot).await?;
-            segments += plan.segments.iter().filter(|segment| segment.end > 0).count();
-            bytes += plan.intact_bytes;
-            plans.push((*id, plan));
-        }
+        let segments = plans.iter().flat_map(|(_, plan)| &plan.segments).filter(|it| it.end > 0);
+        let (segments, bytes) =
+            (segments.count(), plans.iter().map(|(_, plan)| plan.intact_bytes).sum::<u64>());
         let stopped = if dir.superblock.clean { "stopped cleanly" } else { "not stopped cleanly" };
         let (path, partitions) = (dir.path.display(), plans.len());
         say!(

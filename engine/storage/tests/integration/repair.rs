@@ -22,6 +22,7 @@ async fn repair(mode: Mode) -> bool {
         print: &|line| println!("{line}"),
         is_hidden: &|_, _| false,
         read_snapshot: |_| None,
+        read_state_record: |_, _| None,
     };
     repair.run(&["/d".into()]).await.unwrap()
 }

@@ -553,6 +553,7 @@ impl Life {
             print: &|_| (),
             is_hidden: &|_, _| false,
             read_snapshot: |_| None,
+            read_state_record: |_, _| None,
         };
         if let Err(error) = check.run(&self.dirs()).await {
             assert!(matches!(error, StorageError::Io { .. }), "{error}");

@@ -429,6 +429,28 @@ message! {
     }
 }
 message! {
+    /// A transaction whose marker a partition's leader may have lost. With `may_fence`, the
+    /// coordinator fences the producer and aborts the transaction if its decision is lost too.
+    DoubtedTransaction {
+        topic: String = String::new(), _,
+        partition_index: i32 = 0, _,
+        producer_id: i64 = -1, _,
+        producer_epoch: i16 = -1, _,
+        previous_marker_ms: i64 = -1, _,
+        first_batch_ms: i64 = -1, _,
+        may_fence: bool = false, _,
+    }
+}
+message! {
+    /// The outcome of the doubted transaction at `index`: 0 if the coordinator will send the marker,
+    /// 1 for a commit, 2 for an abort, and 3 if the decision is lost.
+    TransactionOutcome {
+        index: i32 = 0, _,
+        outcome: i8 = 0, _,
+        decided_ms: i64 = -1, _,
+    }
+}
+message! {
     /// Lists transactional ids. An empty filter matches all. v1 adds a minimum duration (KIP-994),
     /// and v2 an id pattern (KIP-1152).
     ListTransactionsRequest of ListTransactions {
@@ -436,6 +458,8 @@ message! {
         producer_id_filters: Vec<i64> = Vec::new(), _,
         duration_filter: i64 = -1, 1..,
         transactional_id_pattern: Option<String> = None, 2..,
+        // An extension of Weir, which other coordinators ignore.
+        doubted: Vec<DoubtedTransaction> = Vec::new(), 0.. in 10_000,
     }
 }
 message! {
@@ -453,6 +477,7 @@ message! {
         error_code: i16 = 0, _,
         unknown_state_filters: Vec<String> = Vec::new(), _,
         transaction_states: Vec<ListedTransaction> = Vec::new(), _,
+        outcomes: Vec<TransactionOutcome> = Vec::new(), 0.. in 10_000,
     }
 }
 

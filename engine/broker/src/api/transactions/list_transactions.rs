@@ -4,7 +4,7 @@ use crate::api::context::Transactions;
 use crate::metadata::named::distinct;
 use crate::network::request::Request;
 use crate::shard::response::{ResponseSize, read};
-use auth::acl::Kind;
+use auth::acl::{Kind, Operation};
 use coordinator::TransactionState;
 use model::ErrorCode;
 use std::collections::BTreeSet;
@@ -18,6 +18,13 @@ pub(crate) async fn handle(
 ) -> Result<ListTransactionsResponse, WireError> {
     let body = read::<ListTransactionsRequest>(request)?;
     let mut response = ListTransactionsResponse::default();
+    if !body.doubted.is_empty() {
+        match transactions.authorizer(request).cluster(Operation::ClusterAction) {
+            Ok(()) => response.outcomes = Box::pin(transactions.outcomes(body.doubted)).await,
+            Err(error) => response.error_code = error.code(),
+        }
+        return Ok(response);
+    }
     let pattern = body.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
     let Ok(pattern) = pattern.map(|p| regex_lite::Regex::new(&format!("^(?:{p})$"))).transpose()
     else {

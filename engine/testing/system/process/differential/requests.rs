@@ -609,6 +609,7 @@ impl Generator {
             transactional_id_pattern: self
                 .pick(&[None, None, Some("t.*"), Some("("), Some("")])
                 .map(str::to_owned),
+            ..Default::default()
         };
         self.plain::<_, ListTransactionsResponse>(request, false)
     }

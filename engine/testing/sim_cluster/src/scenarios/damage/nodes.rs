@@ -2,8 +2,8 @@
 
 use crate::clients::leaders::{Leaders, address_of};
 use crate::shared::{Phase, Shared};
-use broker::read_snapshot;
 use broker::server::{self, HostResources};
+use broker::{read_snapshot, read_state_record};
 use config::Config;
 use runtime::random::Random;
 use runtime::simulated::Disk;
@@ -174,9 +174,16 @@ impl Nodes {
         async move {
             let mode = if execute { Mode::Execute } else { Mode::Check };
             let print = &|line: &str| println!("{line}");
-            Repair { mode, only: &[], print, is_hidden: &|_, _| false, read_snapshot }
-                .run(&dirs)
-                .await
+            Repair {
+                mode,
+                only: &[],
+                print,
+                is_hidden: &|_, _| false,
+                read_snapshot,
+                read_state_record,
+            }
+            .run(&dirs)
+            .await
         }
     }
 

@@ -8,6 +8,8 @@ mod deletion_scenes;
 #[cfg(test)]
 mod fencing_scenes;
 #[cfg(test)]
+mod marker_scenes;
+#[cfg(test)]
 mod older_states;
 #[cfg(test)]
 mod operator;

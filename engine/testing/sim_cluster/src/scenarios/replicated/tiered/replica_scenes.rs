@@ -200,11 +200,8 @@ fn an_unclean_leader_of_a_compacted_topic_notices_records_of_another_epoch() {
 }
 
 impl Stage {
-    /// Writes and aborts a transaction of 14 records, and lets only 12 of them be uploaded, in one
-    /// update of the head object (the partition's manifest in the bucket). The uploaded range then
-    /// ends inside the transaction.
-    fn abort_across_the_heads_end(&mut self) {
-        let mut uploads = 0;
+    /// Turns uploads off, and writes 14 records in a transaction.
+    fn send_transaction(&mut self) -> Producer {
         self.set("remote.log.copy.disable", "true");
         self.run.run_client(async |mut leaders| {
             let producer = producer_of(&mut leaders, "t").await;
@@ -212,8 +209,14 @@ impl Stage {
                 let batch = batch(0, Some((producer, sequence, true)));
                 leaders.send_batch_in("t", (TOPIC, 0), &batch, 0).await.unwrap();
             }
-            leaders.end("t", producer, false, 0).await.unwrap();
-        });
+            producer
+        })
+    }
+
+    /// Ends that transaction, and lets only 12 of its records be uploaded, in one update of the head.
+    fn end_and_upload_partly(&mut self, producer: Producer, commits: bool) {
+        let mut uploads = 0;
+        self.run.run_client(async move |mut to| to.end("t", producer, commits, 0).await.unwrap());
         self.write(1);
         self.pass(100);
         let end = self.head().end;
@@ -234,7 +237,8 @@ fn replica_bootstrapped_from_the_bucket_mid_transaction_knows_the_abort_and_prod
     stage.run.run_client(async move |mut leaders| produce(&mut leaders, 0, -1, &first).await);
     stage.written.push((0, u64::MAX));
     stage.write_and_upload(2);
-    stage.abort_across_the_heads_end();
+    let producer = stage.send_transaction();
+    stage.end_and_upload_partly(producer, false);
     // The power fails at later and later moments after the download of the producer snapshot.
     for step in 0..8 {
         stage.wipe(3);
@@ -264,20 +268,40 @@ fn replica_bootstrapped_from_the_bucket_mid_transaction_knows_the_abort_and_prod
 }
 
 #[test]
-fn unclean_leader_aborts_the_transaction_that_is_open_at_the_end_of_the_uploaded_records() {
-    let mut stage = Stage::replicated();
-    stage.write_and_upload(3);
-    stage.abort_across_the_heads_end();
-    let end = stage.head().end.0;
-    stage.written.retain(|(offset, _)| *offset < end);
-    stage.wipe(3);
-    (1..=2).for_each(|broker| stage.kill(broker));
-    stage.heal_store();
-    stage.start_as_unclean_leader(3);
-    stage.write_and_upload(6);
-    assert_eq!((stage.written[3].0, stage.head().aborted.len()), (end + 1, 1));
-    stage.until_evicted(3);
-    stage.check_records(0);
+fn unclean_leader_takes_the_outcome_of_a_partly_uploaded_transaction_from_the_bucket() {
+    for commits in [false, true] {
+        let mut stage = Stage::replicated();
+        stage.write_and_upload(3);
+        let producer = stage.send_transaction();
+        stage.end_and_upload_partly(producer, commits);
+        let end = stage.head().end.0;
+        stage.written.retain(|(offset, _)| *offset < end);
+        stage.written.extend((3..end).filter(|_| commits).map(|offset| (offset, 0)));
+        stage.wipe(3);
+        (1..=2).for_each(|broker| stage.kill(broker));
+        stage.heal_store();
+        stage.start_as_unclean_leader(3);
+        stage.write_and_upload(6);
+        assert_eq!(stage.head().end.0, end + 7);
+        stage.until_evicted(3);
+        stage.check_records(0);
+    }
+}
+
+#[test]
+fn unclean_leader_with_records_beyond_the_bucket_ends_their_transaction_as_it_was_decided() {
+    for commits in [false, true] {
+        let mut stage = Stage::replicated();
+        let producer = stage.send_transaction();
+        let follower = stage.machine(3);
+        stage.run.world.kill(follower);
+        stage.end_and_upload_partly(producer, commits);
+        stage.written = (0..14).filter(|_| commits).map(|offset| (offset, 0)).collect();
+        (1..=3).for_each(|broker| stage.kill(broker));
+        stage.start_as_unclean_leader(3);
+        stage.write(1);
+        stage.check_records(0);
+    }
 }
 
 #[test]
