@@ -1,5 +1,6 @@
 //! The active controller's state machine, which turns decisions into metadata records.
 
+use crate::doubts::Doubts;
 use crate::events::{Event, Events};
 use crate::mutation_quota::{MutationBuckets, MutationQuota, Requester};
 use crate::state::State;
@@ -105,6 +106,8 @@ pub struct Controller {
     pub(crate) defaults: Defaults,
     pub(crate) sessions: BTreeMap<i32, BrokerSession>,
     pub(crate) log_reports: BTreeMap<i32, LogReports>,
+    /// The broker epoch and the doubts of each restart that this controller has registered.
+    pub(crate) doubts: BTreeMap<i32, (i64, Doubts)>,
     pub(crate) now_ms: u64,
     /// Half a session after activation, by when every live broker has sent this controller a
     /// heartbeat.
@@ -137,6 +140,7 @@ impl Controller {
         let mut controller = Self {
             sessions: received.collect(),
             log_reports: BTreeMap::new(),
+            doubts: BTreeMap::new(),
             heartbeats_expected_by_ms: now_ms + defaults.session_ms / 2,
             balance_at_ms: defaults.balance_every_ms.map(|every| now_ms + every),
             state,

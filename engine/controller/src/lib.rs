@@ -10,6 +10,7 @@ mod client_quotas;
 mod configs;
 mod controller;
 mod directories;
+mod doubts;
 mod election;
 mod events;
 mod features;

@@ -5,6 +5,7 @@
 //! a trace, so even an eligible replica that has crashed waits one session timeout for another log.
 
 use crate::controller::{Controller, LogReports};
+use crate::doubts::Loss;
 use crate::state::listed;
 use wire::messages::ReplicaLog;
 use wire::metadata_records::PartitionRecord;
@@ -59,6 +60,14 @@ impl Controller {
         })
     }
 
+    /// Whether a replica's broker has registered with a doubt about only its last write.
+    pub(crate) fn is_unsure(&self, partition: &PartitionRecord, id: i32) -> bool {
+        let current =
+            self.doubts.get(&id).filter(|(epoch, _)| self.check_epoch(id, *epoch).is_ok());
+        self.may_lead(partition, id)
+            && current.is_some_and(|(_, all)| all.loss_of(partition) == Loss::LastWrite)
+    }
+
     /// Chooses the leader of a partition whose ISR is empty. An unclean election does not wait.
     pub(crate) fn compare_logs(&self, partition: &PartitionRecord, is_unclean: bool) -> Comparison {
         let (eligible, last) =
@@ -81,8 +90,12 @@ impl Controller {
             partition.replicas.iter().filter_map(known).filter(|(_, log)| log.is_online),
         );
         // The first of the last known ELR is the last leader, which may have lost any records.
-        let is_unsure =
-            |id: &i32| last.contains(id) && (*id != last[0] || is(id, |broker| broker.is_unsure));
+        let is_unsure = |id: &i32| {
+            last.contains(id)
+                && (*id != last[0]
+                    || is(id, |broker| broker.is_unsure)
+                    || self.is_unsure(partition, *id))
+        };
         let longest = |is_of: &dyn Fn(&i32) -> bool| {
             online
                 .iter()
@@ -93,9 +106,9 @@ impl Controller {
         };
         let was_eligible = |id: &i32| eligible.contains(id) || is_unsure(id);
         let waited = |id, sessions| is_unclean || self.has_waited(partition, id, sessions);
+        let is_confirmed = online.iter().filter(|(id, _)| was_eligible(id)).count() > 1;
         // The leader must have all records of this replica, which is the most reliable one.
         let reference = if let Some(sure) = longest(&|id| eligible.contains(id)) {
-            let is_confirmed = online.iter().filter(|(id, _)| was_eligible(id)).count() > 1;
             (is_confirmed || waited(sure.0, 1)).then_some(sure)
         } else if let Some(unsure) = longest(&is_unsure) {
             let may_lead_alone = eligible.is_empty() && waited(unsure.0, LONE_WAIT_SESSIONS);
@@ -106,9 +119,17 @@ impl Controller {
         };
         let leader = reference.and_then(|(first, reference)| {
             let complete = online.iter().rev().filter(|(_, log)| contains(log, reference));
-            let (leader, _) =
-                complete.max_by_key(|(id, log)| (length(log), !log.is_corrupt, *id == first))?;
-            Some(Comparison::Elect(*leader, !eligible.contains(&first)))
+            let (leader, _) = complete
+                .clone()
+                .max_by_key(|(id, log)| (length(log), !log.is_corrupt, *id == first))?;
+            // An unsure replica's last write was only torn if the other logs have no trace of it.
+            let is_torn = is_unsure(&first)
+                && self.is_unsure(partition, first)
+                && (is_confirmed
+                    || complete.count() > 1
+                    || online.len() == partition.replicas.len())
+                && online.iter().all(|(_, log)| !log.is_corrupt);
+            Some(Comparison::Elect(*leader, !eligible.contains(&first) && !is_torn))
         });
         let has_eligible = eligible.iter().any(|id| self.may_lead(partition, *id));
         leader.unwrap_or(match longest(&|_| !has_eligible) {

@@ -160,7 +160,8 @@ impl Controller {
             (Comparison::Elect(leader, may_lack), _) => (Some(leader), may_lack),
             (_, Some(leader)) => (Some(leader), false),
             _ if election == Election::Unclean => (any().or_else(|| self.on_new_disk(after)), true),
-            _ => (any(), true),
+            // No other log can have what a sole replica has lost of its last write.
+            _ => (any(), !matches!(after.replicas[..], [sole] if self.is_unsure(after, sole))),
         };
         let Some(leader) = leader else {
             after.leader = NO_BROKER;

@@ -1,6 +1,7 @@
 //! Registration of brokers and controllers, and unregistration of brokers (KIP-631, KIP-919).
 
 use crate::controller::{BrokerSession, Controller};
+use crate::doubts::{Doubts, Loss};
 use crate::partition_change::Change;
 use metadata::features::METADATA_VERSION;
 use model::{DirectoryId, ErrorCode};
@@ -87,10 +88,8 @@ impl Controller {
         self.write([MetadataRecord::RegisterBrokerRecord(record)]);
         if let Some(known) = known.filter(|known| known.incarnation_id != request.incarnation_id) {
             // A restarted broker leaves every ISR, so it never leads in one of its earlier epochs.
-            // It can stay eligible only after a clean shutdown, and only if it still has the
-            // replica's directory.
-            let is_clean = request.previous_broker_epoch == known.broker_epoch;
-            let is_unsure = request.unsure_broker_epoch == known.broker_epoch;
+            // A replica stays eligible only if it has lost nothing, and its directory is still there.
+            let doubts = Doubts::of(request, known.broker_epoch);
             // A replica in the directory `LOST` may only have been on a full disk.
             let has_same_dirs = known.log_dirs == request.log_dirs;
             self.log_reports.remove(&id);
@@ -98,10 +97,12 @@ impl Controller {
                 let place = partition.replicas.iter().position(|replica| *replica == id)?;
                 let is_there = me.holds(partition, id)
                     || has_same_dirs && partition.directories.get(place) == Some(&LOST);
-                let lost_on = (!is_clean || !is_there).then_some(id);
-                let is_unsure = is_unsure && is_there;
+                let loss = if is_there { doubts.loss_of(partition) } else { Loss::Anything };
+                let (lost_on, is_unsure) =
+                    ((loss > Loss::Nothing).then_some(id), loss == Loss::LastWrite);
                 Some(Change { lost_on, is_unsure, ..Change::without(partition, id) })
             });
+            self.doubts.insert(id, (broker_epoch, doubts));
         }
         self.sessions.insert(
             id,

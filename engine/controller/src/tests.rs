@@ -658,14 +658,16 @@ enum Recovery {
     Sure,
     Unsure,
     Lost,
+    /// The broker's doubts concern other partitions.
+    Untouched,
 }
 
 /// A broker, its recovery, and the end offset of each leader epoch in its log.
 type Restart = (i32, Recovery, &'static [(i32, i64)]);
 
 /// Crashes brokers 1, 2 and 3 in this order, which leaves 2 and 3 in the ELR. Restarts some, and
-/// returns the leader at once and after two session timeouts.
-fn leaders_after_a_crash(restarts: &[Restart]) -> [i32; 2] {
+/// returns the leader at once and after two session timeouts, and whether its election is unclean.
+fn leaders_after_a_crash(restarts: &[Restart]) -> ([i32; 2], bool) {
     let mut all = Cluster::new(3);
     (1..=3).for_each(|id| all.0.on_broker_exited(id, all.epoch(id)));
     assert_eq!(all.leadership(), (-1, vec![], vec![2, 3]));
@@ -691,13 +693,20 @@ fn leaders_after_a_crash(restarts: &[Restart]) -> [i32; 2] {
         let epoch_if = |wanted| if recovery == wanted { all.epoch(id) } else { -1 };
         let mut request = registration(id, 2, epoch_if(Recovery::Sure));
         request.unsure_broker_epoch = epoch_if(Recovery::Unsure);
+        request.doubts_broker_epoch = epoch_if(Recovery::Untouched).max(epoch_if(Recovery::Lost));
+        let partition_index = if recovery == Recovery::Lost { [-1, 0][id as usize % 2] } else { 9 };
+        request.doubts = vec![ReplicaDoubt {
+            topic_id: all.partition().topic_id,
+            partition_index,
+            is_lost: true,
+        }];
         assert_eq!(all.0.register(&request, CLUSTER).error_code, 0);
         report(&mut all, restart);
     }
     let at_once = all.partition().leader;
     all.0.now_ms += 2 * SESSION_MS;
     restarts.iter().for_each(|restart| report(&mut all, restart));
-    [at_once, all.partition().leader]
+    ([at_once, all.partition().leader], all.partition().leader_recovery_state == RECOVERING)
 }
 
 #[test]
@@ -722,6 +731,23 @@ fn longest_log_leads_after_a_crash_of_all_replicas() {
         ("a whole epoch is lost", &[(2, Unsure, SHORT), (1, Sure, &[(0, 9), (1, 10)])], [-1, 1]),
     ];
     for (name, restarts, leaders) in cases {
-        assert_eq!(leaders_after_a_crash(restarts), leaders, "{name}");
+        assert_eq!(leaders_after_a_crash(restarts).0, leaders, "{name}");
+    }
+}
+
+#[test]
+fn election_after_a_crash_is_unclean_only_if_the_partition_may_lack_records() {
+    use Recovery::{Lost, Unsure, Untouched};
+    const LOG: &[(i32, i64)] = &[(0, 9)];
+    let cases: [(&[Restart], bool); 5] = [
+        (&[(2, Untouched, LOG)], false),
+        (&[(2, Unsure, LOG), (3, Unsure, &[(0, 8)])], false),
+        (&[(2, Unsure, LOG), (1, Unsure, LOG)], false),
+        (&[(2, Unsure, LOG), (1, Unsure, &[(0, 8)])], true),
+        (&[(2, Lost, LOG), (3, Lost, &[(0, 8)])], true),
+    ];
+    for (number, (restarts, expected)) in cases.into_iter().enumerate() {
+        let ([_, leader], is_unclean) = leaders_after_a_crash(restarts);
+        assert_eq!((leader, is_unclean), (2, expected), "case {number}");
     }
 }

@@ -12,9 +12,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 use storage::directory::data_dir::DataDir;
-use storage::directory::notes::{
-    self, COPY_OF, MEMBER_OF, METADATA_SEEN, STOPPED_IN_EPOCH, UNSURE_IN_EPOCH,
-};
+use storage::directory::doubts;
+use storage::directory::notes::{self, COPY_OF, MEMBER_OF, METADATA_SEEN};
 
 /// A controller that does not accept a connection within this time counts as gone.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -192,9 +191,8 @@ async fn rejoin(dirs: &[&Path], from_snapshot: bool, execute: bool) -> Result<()
         say!("Nothing was changed. Add --execute to do it.");
         return Ok(());
     }
-    if from_snapshot {
-        remove(&data, STOPPED_IN_EPOCH).await?;
-        remove(&data, UNSURE_IN_EPOCH).await?;
+    for dir in data.iter().filter(|_| from_snapshot) {
+        doubts::forget_epoch(dir).await.map_err(|error| error.to_string())?;
     }
     for (_, controller) in controllers {
         if controller.other_voters().is_empty() {

@@ -95,7 +95,7 @@ fn describe(shard: &Shard, id: TopicPartition, epoch: LeaderEpoch) -> Option<Rep
         end_offset: hosted.log.log_end().0,
         epochs,
         is_online: !hosted.log.is_offline(),
-        is_corrupt: hosted.log.is_corrupt(),
+        is_corrupt: hosted.log.is_corrupt() || hosted.tier.recorded.get().is_truncated,
         ..log
     })
 }

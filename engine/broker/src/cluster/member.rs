@@ -1,8 +1,10 @@
 //! The lifecycle state of a broker in a KRaft cluster.
 
+use model::TopicId;
 use runtime::clock::Nanos;
 use runtime::notify::Notify;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The state that registration, heartbeats and the metadata listener share. It lives on shard 0.
@@ -29,9 +31,8 @@ pub(crate) struct Member {
     /// The broker has applied all metadata that was committed before this time. It advances with
     /// each metadata fetch that reaches the high watermark.
     pub(crate) metadata_as_of: Cell<Nanos>,
-    /// Set, for the rest of this run, once any topic acknowledges `acks=all` before the leader's
-    /// fsync.
-    pub(crate) acks_before_fsync: Cell<bool>,
+    /// The topics that could acknowledge `acks=all` before the leader's fsync during this run.
+    pub(crate) acks_before_fsync: RefCell<BTreeSet<TopicId>>,
     /// Whether the broker registered as unsure of its last writes.
     pub(crate) is_unsure: Cell<bool>,
     /// The first fatal error, which stops the broker.

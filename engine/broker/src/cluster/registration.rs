@@ -9,19 +9,20 @@ use client::Connection;
 use config::logging::{info, warning};
 use metadata::features::FEATURES;
 use metadata::image::MetadataImage;
-use model::{ErrorCode, TopicId};
+use model::{ErrorCode, TopicId, TopicPartition};
 use partition::Durability;
 use runtime::clock::{self, Nanos};
 use runtime::{random, timer};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage::directory::notes::{self, MEMBER_OF, STOPPED_IN_EPOCH, UNSURE_IN_EPOCH};
+use storage::directory::doubts::{self, Doubt};
+use storage::directory::notes::{self, MEMBER_OF};
 use wire::ApiKey;
 use wire::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
-    BrokerRegistrationResponse, RegisteredFeature, RegisteredListener,
+    BrokerRegistrationResponse, RegisteredFeature, RegisteredListener, ReplicaDoubt,
 };
 
 /// The intervals at which a failed registration is retried and logged.
@@ -39,6 +40,10 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// A controlled shutdown also ends after this time without a heartbeat response. It allows for a
 /// controller failover.
 const SHUTDOWN_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A registration lists this number of doubts, and a log directory this number of topics with
+/// weakened durability. More count for the whole broker.
+const DOUBTS_MAX: usize = 20_000;
+const UNSYNCED_TOPICS_MAX: usize = 1000;
 
 /// Registers this incarnation of the broker, and retries after transient errors. Returns whether
 /// the broker is unsure of its last writes, and has lost nothing else.
@@ -47,10 +52,13 @@ const SHUTDOWN_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The registration is rejected permanently, or the log directories cannot be read or written.
 pub(crate) async fn register(shard: &Rc<Shard>) -> Result<bool, BrokerError> {
     let incarnation = incarnation();
-    let previous_epoch = previous_epoch(shard).await?;
+    if dirs(shard).is_empty() {
+        return Err(BrokerError::Unavailable("all log directories are offline".to_owned()));
+    }
+    let (previous, doubts) = previous_epoch(shard).await.unwrap_or((-1, Vec::new()));
     let (mut log_at, mut taken_since) = (Nanos(0), None);
     loop {
-        match try_to_register(shard, incarnation, previous_epoch, &mut taken_since).await {
+        match try_to_register(shard, incarnation, (previous, &doubts), &mut taken_since).await {
             Ok(Ok(epoch)) => {
                 // The cluster ID is stored before any replica is created, but not before the
                 // registration. A standalone broker that converts to a cluster must offer its
@@ -59,7 +67,7 @@ pub(crate) async fn register(shard: &Rc<Shard>) -> Result<bool, BrokerError> {
                 put?;
                 // The new epoch is stored only now, when the controller has learned of any earlier
                 // data loss. It stays valid after a crash, because a replica counts only with its
-                // fsynced records; `check_durability` removes it if that changes.
+                // fsynced records; `check_durability` records the exceptions.
                 //
                 // Without a journal, recovery cannot distinguish corruption from a torn write, so
                 // -1 is stored.
@@ -71,7 +79,7 @@ pub(crate) async fn register(shard: &Rc<Shard>) -> Result<bool, BrokerError> {
                     broker = shard.node.id(),
                     broker_epoch = epoch
                 );
-                return Ok(previous_epoch.0 >= 0 && previous_epoch.1);
+                return Ok(previous >= 0 && is_unsure(&doubts));
             }
             Ok(Err(why)) => return Err(why),
             Err(why) => {
@@ -84,6 +92,10 @@ pub(crate) async fn register(shard: &Rc<Shard>) -> Result<bool, BrokerError> {
             }
         }
     }
+}
+
+fn is_unsure(doubts: &[ReplicaDoubt]) -> bool {
+    !doubts.is_empty() && doubts.iter().all(|doubt| !doubt.is_lost)
 }
 
 fn incarnation() -> TopicId {
@@ -99,62 +111,91 @@ pub(crate) fn dirs(shard: &Shard) -> Vec<&Path> {
     online.map(|dir| dir.path.as_path()).collect()
 }
 
-/// The previous broker epoch to register with (KIP-966). It is -1 unless all online directories
-/// have the same epoch and recovery found no loss. The controller then assumes an unclean shutdown,
-/// and does not rely on this broker's replicas. It also does so if the second value is true, which
-/// means that recovery discarded a last write that may have been acknowledged.
-async fn previous_epoch(shard: &Rc<Shard>) -> Result<(i64, bool), BrokerError> {
-    for to in 0..shard.mailbox.shards() {
-        if shard.call(to, async |shard| has_lost_data(&shard)).await {
-            return Ok((-1, false));
-        }
-    }
-    let (mut epochs, mut is_unsure) = (Vec::new(), false);
+/// The previous broker epoch to register with (KIP-966), and the replicas that may have lost records
+/// since then. Without the same epoch in all online directories, the controller assumes an unclean
+/// shutdown, and relies on none of this broker's replicas.
+async fn previous_epoch(shard: &Rc<Shard>) -> Option<(i64, Vec<ReplicaDoubt>)> {
+    let (mut epoch, mut all, mut unsure_dirs) = (None, Vec::new(), Vec::new());
     for dir in dirs(shard) {
-        // An unreadable file proves nothing, and so counts as an unclean shutdown.
-        let mut noted = notes::noted(&[dir], STOPPED_IN_EPOCH).await.ok().flatten();
-        if noted.is_none() {
-            (noted, is_unsure) = (notes::noted(&[dir], UNSURE_IN_EPOCH).await.ok().flatten(), true);
-        }
-        epochs.push(noted.and_then(|epoch| epoch.parse::<i64>().ok()));
+        let (_, listed) =
+            doubts::read(dir).await.filter(|it| *epoch.get_or_insert(it.0) == it.0)?;
+        unsure_dirs.extend(listed.contains(&Doubt::LastWrites).then(|| dir.to_owned()));
+        all.extend(listed);
     }
-    let first = epochs
-        .first()
-        .ok_or_else(|| BrokerError::Unavailable("all log directories are offline".to_owned()))?;
-    Ok((first.filter(|_| epochs.iter().all(|epoch| epoch == first)).unwrap_or(-1), is_unsure))
+    for to in 0..shard.mailbox.shards() {
+        let unsure_dirs = unsure_dirs.clone();
+        all.extend(shard.call(to, async move |shard| doubts_on(&shard, &unsure_dirs)).await);
+    }
+    if all.len() > DOUBTS_MAX || unsure_dirs.len() == dirs(shard).len() {
+        all.retain(|doubt| !matches!(doubt, Doubt::LastWrite(_)));
+        all.push(Doubt::LastWrites);
+    } else {
+        all.retain(|doubt| *doubt != Doubt::LastWrites);
+    }
+    let of = |id: TopicPartition, is_lost| ReplicaDoubt {
+        topic_id: id.topic_id,
+        partition_index: id.partition.0,
+        is_lost,
+    };
+    let described = all.iter().map(|doubt| match *doubt {
+        Doubt::LastWrites => ReplicaDoubt::default(),
+        Doubt::LastWrite(id) => of(id, false),
+        Doubt::Partition(id) => of(id, true),
+        Doubt::Topic(topic_id) => ReplicaDoubt { topic_id, is_lost: true, ..Default::default() },
+    });
+    Some((epoch.filter(|_| all.len() <= DOUBTS_MAX)?, described.collect()))
 }
 
-/// Whether recovery found missing or corrupt data on this shard.
-fn has_lost_data(shard: &Shard) -> bool {
-    shard.logs.refusals().iter().any(|refusal| !refusal.error.is_transient())
-        || shard.all_hosted().iter().any(|hosted| hosted.producers.in_doubt.get())
+/// A shard's replicas in which recovery found missing or corrupt data, and those in `unsure_dirs`.
+fn doubts_on(shard: &Shard, unsure_dirs: &[PathBuf]) -> Vec<Doubt> {
+    let refused =
+        shard.logs.refusals().into_iter().filter_map(|one| match one.error.is_transient() {
+            true => (!unsure_dirs.is_empty()).then_some(Doubt::LastWrite(one.id)),
+            false => Some(Doubt::Partition(one.id)),
+        });
+    let hosted =
+        shard.all_hosted().into_iter().filter_map(|one| match one.producers.in_doubt.get() {
+            true => Some(Doubt::Partition(one.id)),
+            false => unsure_dirs
+                .iter()
+                .any(|dir| dir == one.log.home().path())
+                .then_some(Doubt::LastWrite(one.id)),
+        });
+    refused.chain(hosted).collect()
 }
 
-/// Removes the stored broker epoch once any topic can acknowledge `acks=all` before the leader's
-/// fsync. From then on, only a clean shutdown proves that all acknowledged records are on disk.
-/// This must run before the image is applied.
+/// Records the topics that can acknowledge `acks=all` before the leader's fsync. From then on, only a
+/// clean shutdown proves that their records are on disk. This must run before the image is applied.
 ///
 /// # Errors
-/// The epoch could not be removed from any directory.
+/// No directory could record them.
 pub(crate) async fn check_durability(
     shard: &Shard,
     member: &Member,
     image: &MetadataImage,
 ) -> Result<(), BrokerError> {
     let syncs = |level| matches!(level, Durability::Acks | Durability::Disk);
-    let before = shard.image();
-    let mut changed = image.changed_topics(&before).into_iter().filter_map(|(_, new)| new);
-    let all_sync = changed.all(|topic| syncs(topic.flushing.durability));
-    if all_sync || member.acks_before_fsync.replace(true) {
+    let (before, known) = (shard.image(), &member.acks_before_fsync);
+    let changed = image.changed_topics(&before).into_iter().filter_map(|(_, new)| new);
+    let unsynced = changed.filter(|topic| !syncs(topic.flushing.durability)).map(|topic| topic.id);
+    let is_full = || known.borrow().len() > UNSYNCED_TOPICS_MAX;
+    let new = Vec::from_iter(
+        unsynced.filter(|id| !is_full() && known.borrow_mut().insert(*id)).map(Doubt::Topic),
+    );
+    if new.is_empty() {
         return Ok(());
     }
-    // Startup requires the epoch in every online directory, so one removal is enough.
-    let mut removed = Err(BrokerError::Unavailable("all log directories are offline".to_owned()));
+    // Startup reads every online directory, so one record is enough.
+    let mut recorded = Err(BrokerError::Unavailable("all log directories are offline".to_owned()));
     for dir in dirs(shard) {
-        let here = notes::remove(dir, STOPPED_IN_EPOCH).await;
-        removed = removed.or(here.map_err(BrokerError::from));
+        let here = if is_full() {
+            doubts::forget_epoch(dir).await
+        } else {
+            doubts::record(dir, &new).await
+        };
+        recorded = recorded.or(here.map_err(BrokerError::from));
     }
-    removed
+    recorded
 }
 
 /// Records a clean shutdown. All logs must be durable before the call.
@@ -174,7 +215,7 @@ pub(crate) async fn note_clean_stop(shard: &Shard) -> Result<(), BrokerError> {
 /// its previous one (KIP-966). On a full disk it only logs a warning. The older epoch then stays,
 /// which the controller takes for an unclean shutdown.
 async fn note_synced_epoch(shard: &Shard, epoch: i64) -> Result<(), BrokerError> {
-    match notes::put(&dirs(shard), STOPPED_IN_EPOCH, &epoch.to_string()).await {
+    match doubts::reset(&dirs(shard), epoch).await {
         Err(error) if error.is_full() => {
             warning!("The next start will count as one after an unclean shutdown.", error = error);
             Ok(())
@@ -207,7 +248,7 @@ fn check_cluster_id(shard: &Shard, cluster_id: &str) -> Result<(), BrokerError> 
 async fn try_to_register(
     shard: &Rc<Shard>,
     incarnation_id: TopicId,
-    (previous_epoch, is_unsure): (i64, bool),
+    (previous_epoch, doubts): (i64, &[ReplicaDoubt]),
     taken_since: &mut Option<Nanos>,
 ) -> Result<Result<i64, BrokerError>, BrokerError> {
     let (node, since) = (&shard.node, taken_since.take().unwrap_or_else(clock::now));
@@ -237,8 +278,10 @@ async fn try_to_register(
         rack: member.rack.clone(),
         is_migrating_zk_broker: false,
         log_dirs: online.map(|dir| dir.id).collect(),
-        previous_broker_epoch: if is_unsure { -1 } else { previous_epoch },
-        unsure_broker_epoch: if is_unsure { previous_epoch } else { -1 },
+        previous_broker_epoch: if doubts.is_empty() { previous_epoch } else { -1 },
+        unsure_broker_epoch: if is_unsure(doubts) { previous_epoch } else { -1 },
+        doubts_broker_epoch: if doubts.is_empty() { -1 } else { previous_epoch },
+        doubts: doubts.to_vec(),
     };
     let mut connection = controllers::open(shard).await?;
     let response: BrokerRegistrationResponse = connection.request(&request).await?;

@@ -20,6 +20,8 @@ use storage::tools::repair::{GAPS_FILE, TRUNCATED_FILE};
 use storage::{Log, StorageError};
 
 const FILE: &str = storage::log::side_files::REMOTE_FILE;
+/// The file with an offset up to which the log was durable, and may have been uploaded.
+const UPLOADED_FILE: &str = "uploaded";
 const MAGIC: &[u8; 8] = b"WEIRTIER";
 
 /// The reason why a partition's uploads have stopped.
@@ -81,10 +83,11 @@ pub(crate) struct Recorded {
     /// The local file `remote` is missing, so `start` is zero until the partition's manifest in the
     /// bucket or the leader supplies the log start offset.
     pub(crate) is_start_missing: bool,
-    /// `weir repair` has truncated the log, so the bucket may be ahead of it.
+    /// Recovery or `weir repair` has truncated the log, so the bucket may be ahead of it.
     pub(crate) is_truncated: bool,
     /// `weir repair` has left gaps below this offset, whose records the bucket may have.
     pub(crate) gaps_below: Option<Offset>,
+    uploaded: Offset,
 }
 
 impl Recorded {
@@ -283,8 +286,8 @@ impl Tier {
         name: &str,
         is_tiered: bool,
     ) -> Result<Recorded, StorageError> {
-        let [has_start, is_truncated, has_gaps] =
-            log.has_side_files([FILE, TRUNCATED_FILE, GAPS_FILE]);
+        let [has_start, is_truncated, has_gaps, has_uploaded] =
+            log.has_side_files([FILE, TRUNCATED_FILE, GAPS_FILE, UPLOADED_FILE]);
         let mut recorded =
             Recorded { is_truncated: is_truncated && is_tiered, ..Recorded::default() };
         if is_truncated && !is_tiered {
@@ -299,6 +302,15 @@ impl Tier {
         }
         if has_start {
             recorded.start = Self::read_start(log, name).await?;
+        }
+        if has_uploaded && is_tiered {
+            let bytes = log.load_side_file(UPLOADED_FILE).await.ok().flatten().unwrap_or_default();
+            recorded.uploaded = Offset(String::from_utf8_lossy(&bytes).parse().unwrap_or(0));
+        }
+        if recorded.uploaded > log.log_end() {
+            recorded.is_truncated = true;
+            // The mark outlasts a start from the bucket, after which markers may be missing.
+            let _ = log.store_side_file(TRUNCATED_FILE, &[]).await;
         }
         // The start of the local log must not become the log start offset, or the leader would
         // delete the objects below it from the bucket.
@@ -354,6 +366,17 @@ impl Tier {
         Ok(())
     }
 
+    /// Records that the bucket may have the log up to `end`, so that recovery can tell the loss of
+    /// uploaded records from a torn write without the store. A failure is ignored, because a full
+    /// disk needs the upload.
+    pub(crate) async fn note_upload(&self, log: &Log, end: Offset) {
+        if end > self.recorded.get().uploaded
+            && log.store_side_file(UPLOADED_FILE, end.to_string().as_bytes()).await.is_ok()
+        {
+            self.recorded.set(Recorded { uploaded: end, ..self.recorded.get() });
+        }
+    }
+
     /// Writes the file `remote` again, after it was found corrupt.
     pub(crate) async fn rewrite_start(&self, log: &Log) -> Result<(), StorageError> {
         let _turn = self.lock().await;
@@ -364,8 +387,13 @@ impl Tier {
     /// to recover the removed records.
     pub(crate) async fn forget_repair(&self, log: &Log) -> Result<(), StorageError> {
         if self.recorded.get().is_truncated {
+            log.remove_side_file(UPLOADED_FILE).await?;
             log.remove_side_file(TRUNCATED_FILE).await?;
-            self.recorded.set(Recorded { is_truncated: false, ..self.recorded.get() });
+            self.recorded.set(Recorded {
+                is_truncated: false,
+                uploaded: Offset::ZERO,
+                ..self.recorded.get()
+            });
         }
         if self.recorded.get().gaps_below.is_some() {
             log.remove_side_file(GAPS_FILE).await?;

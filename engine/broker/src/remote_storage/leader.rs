@@ -111,6 +111,9 @@ impl Leadership<'_> {
             hosted.record_start().await?;
         }
         agreement::check(self.shard, hosted, head).await?;
+        if !hosted.has_followers() {
+            hosted.tier.note_upload(&hosted.log, head.end.min(hosted.log.flushed().durable)).await;
+        }
         // A repair or an older head may list objects again that await their deletion.
         self.state.retired.retain(|(_, name)| !head.names(*name));
         self.set(stored);

@@ -179,6 +179,7 @@ pub(super) async fn upload_due(
         }
         head.start_at(start);
     }
+    hosted.tier.note_upload(&hosted.log, plan.limit).await;
     let is_uploaded = upload(leader, head, &plan).await?;
     // The records that remain to be uploaded were not committed when this round began.
     if is_uploaded && leader.head().end >= decided {

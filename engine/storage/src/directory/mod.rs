@@ -8,6 +8,7 @@ pub mod catalog_change;
 mod catalog_fields;
 pub mod data_dir;
 pub mod data_dirs;
+pub mod doubts;
 pub mod high_watermarks;
 pub mod log_dir;
 pub mod log_manager;

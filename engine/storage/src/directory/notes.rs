@@ -18,8 +18,6 @@ pub const CLUSTER_ID: &str = "cluster-id";
 /// The broker's last broker epoch. The file exists only while all acknowledged data is synced,
 /// however the broker stops.
 pub const STOPPED_IN_EPOCH: &str = "stopped-in-epoch";
-/// The name that `STOPPED_IN_EPOCH` gets when recovery discards bytes that may have been acknowledged.
-pub const UNSURE_IN_EPOCH: &str = "unsure-in-epoch";
 /// The position of the committed cluster metadata that the broker last applied.
 pub const METADATA_SEEN: &str = "metadata-seen";
 /// The `min.insync.replicas` with which the node was last started.

@@ -2,7 +2,7 @@
 //! *doubtful*: they are usually a torn write, but corruption of an acknowledged write looks the same.
 
 use crate::StorageError;
-use crate::directory::notes::{STOPPED_IN_EPOCH, UNSURE_IN_EPOCH};
+use crate::directory::doubts::{self, Doubt};
 use crate::log::source::{Source, write_next};
 use model::crc32c;
 use model::limits::DISK_BLOCK_BYTES;
@@ -42,21 +42,16 @@ impl Quarantined {
     }
 }
 
-/// Records durably that the directory may lack acknowledged records, and copies the doubtful bytes.
+/// Records the doubt durably, and copies the doubtful bytes.
 /// A failed copy is only reported, because a broker must also start on a full disk.
 pub(crate) async fn keep(
     data_dir: &Path,
+    doubt: Doubt,
     source: &mut Source,
     positions: Range<u32>,
 ) -> Result<Quarantined, StorageError> {
     assert!(!positions.is_empty(), "doubtful bytes exist");
-    let sure = data_dir.join(STOPPED_IN_EPOCH);
-    match fs::rename(&sure, &data_dir.join(UNSURE_IN_EPOCH)) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            return Err(StorageError::of(&sure, "rename", &error));
-        }
-        _ => sync_dir(data_dir).await?,
-    }
+    doubts::record(data_dir, &[doubt]).await?;
     // The same bytes get the same name if the start is repeated.
     let first = source.read(positions.start..positions.start + DISK_BLOCK_BYTES as u32).await?;
     let file = source.path.clone();

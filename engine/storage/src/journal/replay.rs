@@ -6,6 +6,7 @@
 //! written, or became corrupt after it was acknowledged.
 
 use crate::StorageError;
+use crate::directory::doubts::Doubt;
 use crate::directory::quarantine::{self, Quarantined};
 use crate::journal::frame::EntryKind;
 use crate::journal::known::{
@@ -100,8 +101,10 @@ impl Replay {
     pub(crate) async fn quarantine(&mut self, data_dir: &Path) -> Result<(), StorageError> {
         for (path, positions) in &self.doubtful {
             let mut source = Source::open(path, true)?;
-            self.quarantined
-                .push(quarantine::keep(data_dir, &mut source, positions.clone()).await?);
+            self.quarantined.push(
+                quarantine::keep(data_dir, Doubt::LastWrites, &mut source, positions.clone())
+                    .await?,
+            );
         }
         Ok(())
     }

@@ -7,6 +7,7 @@
 //! quarantine. The work is bounded by the journal and the unsynced bytes, not by the size of the log.
 
 use crate::StorageError;
+use crate::directory::doubts::Doubt;
 use crate::directory::log_dir::LogDir;
 use crate::directory::quarantine::{self, Quarantined};
 use crate::journal::frame::LogPosition;
@@ -373,7 +374,11 @@ async fn set_tail_aside(
     scanner.seek(end, log_end);
     match examine_tail(&scanner, &mut source, notes).await? {
         Tail::Empty => Ok(None),
-        Tail::Doubtful(range) => quarantine::keep(home.path(), &mut source, range).await.map(Some),
+        Tail::Doubtful(range) => {
+            let id = dir.file_name().and_then(|name| TopicPartition::parse(name.to_str()?));
+            let doubt = id.map_or(Doubt::LastWrites, Doubt::LastWrite);
+            quarantine::keep(home.path(), doubt, &mut source, range).await.map(Some)
+        }
         Tail::Corrupt => {
             let what = "the batch is invalid, and intact batches follow it";
             Err(StorageError::Corrupt { path, position: end.into(), what })

@@ -7,8 +7,9 @@
 
 use crate::StorageError;
 use crate::directory::data_dir::DataDir;
+use crate::directory::doubts::{self, Doubt};
 use crate::directory::log_dir::LogDir;
-use crate::directory::notes::{self, STOPPED_IN_EPOCH, UNSURE_IN_EPOCH};
+use crate::directory::notes;
 use crate::directory::quarantine::{self, QUARANTINE, create_dir, sync_dir};
 use crate::journal::frame::LogPosition;
 use crate::journal::journal::Journal;
@@ -45,9 +46,8 @@ pub(super) async fn replace_journals(
     chosen: &Chosen,
     others: impl Iterator<Item = TopicPartition>,
 ) -> Result<(), StorageError> {
-    // The cluster must no longer assume that this broker has all acknowledged data.
-    notes::remove(data_dir, STOPPED_IN_EPOCH).await?;
-    notes::remove(data_dir, UNSURE_IN_EPOCH).await?;
+    // The cluster must no longer assume that these replicas have all acknowledged data.
+    doubts::record(data_dir, &Vec::from_iter(chosen.keys().copied().map(Doubt::Partition))).await?;
     found.quarantine(data_dir).await?;
     let journal = Journal::new(data_dir, 0, JOURNAL_FILE_BYTES, true, found.start_of(0));
     let home =

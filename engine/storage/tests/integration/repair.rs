@@ -9,6 +9,7 @@ use runtime::simulated::{Disk, Simulation};
 use runtime::{Io, Runtime};
 use std::path::{Path, PathBuf};
 use storage::directory::data_dir::DataDir;
+use storage::directory::doubts::{self, Doubt};
 use storage::tools::inspect::inspect;
 use storage::tools::repair::{Mode, Repair};
 use storage::{Log, StorageError};
@@ -187,4 +188,18 @@ fn invalid_end_of_a_segment_is_quarantined_and_ends_the_claim_of_a_clean_shutdow
         disk.files().into_iter().find(|(path, _)| path.starts_with("/d/quarantine")).unwrap();
     assert!(disk.copy_of(&copy).bytes().starts_with(&doubtful));
     assert!(disk.byte_at(note, 0).is_none());
+    simulate(&disk, async {
+        let (dir, topic) = (Path::new("/d"), Doubt::Topic(model::TopicId([9; 16])));
+        assert!(matches!(doubts::read(dir).await.unwrap().1[..], [Doubt::LastWrite(_)]));
+        for doubt in [Doubt::LastWrites, topic] {
+            doubts::record(dir, &[doubt]).await.unwrap();
+        }
+        let (epoch, all) = doubts::read(dir).await.unwrap();
+        assert!(epoch == 7 && all.contains(&Doubt::LastWrites) && all.contains(&topic));
+        doubts::reset(&[dir], 8).await.unwrap();
+        doubts::record(dir, &[topic]).await.unwrap();
+        assert_eq!(doubts::read(dir).await, Some((8, vec![topic])));
+        runtime::fs::remove_dir_all(&dir.join("doubts")).unwrap();
+        assert_eq!(doubts::read(dir).await, None);
+    });
 }

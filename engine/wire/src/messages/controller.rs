@@ -24,6 +24,15 @@ message! {
     }
 }
 message! {
+    /// Replicas that may have lost their last write, or with `is_lost` any records. The defaults
+    /// mean all topics and all partitions.
+    ReplicaDoubt {
+        topic_id: TopicId = TopicId::ZERO, _,
+        partition_index: i32 = -1, _,
+        is_lost: bool = false, _,
+    }
+}
+message! {
     /// Registers a broker. v2 adds its log directories (KIP-858), and v3 its previous broker epoch
     /// if it shut down cleanly (KIP-966).
     BrokerRegistrationRequest of BrokerRegistration {
@@ -39,6 +48,9 @@ message! {
         // An extension of Weir, which other controllers ignore: the previous broker epoch, if the
         // broker has lost nothing but possibly the last write of a log.
         unsure_broker_epoch: i64 = -1, 3.. in 10_000,
+        // The previous broker epoch, if all replicas but the listed ones have lost nothing.
+        doubts_broker_epoch: i64 = -1, 3.. in 10_001,
+        doubts: Vec<ReplicaDoubt> = Vec::new(), 3.. in 10_002,
     }
 }
 message! {
