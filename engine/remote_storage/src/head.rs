@@ -208,6 +208,13 @@ impl Head {
         self.entries_from(offset).first().filter(|entry| entry.base() <= offset)
     }
 
+    /// The leader epoch of an offset.
+    #[must_use]
+    pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let found = self.epochs.iter().rfind(|(_, start)| *start <= offset);
+        found.or(self.epochs.first()).map(|(epoch, _)| *epoch)
+    }
+
     /// The listed data objects that end after an offset.
     #[must_use]
     pub fn entries_from(&self, offset: Offset) -> &[Entry] {

@@ -68,10 +68,7 @@ fn skip_to(
     aborted: &[Aborted],
 ) -> Option<Range<Offset>> {
     let skipped = Some(out.end()..end).filter(|range| !range.is_empty())?;
-    let epoch_at = |offset: Offset| {
-        let found = head.epochs.iter().rfind(|(_, start)| *start <= offset).or(head.epochs.first());
-        found.map_or(LeaderEpoch(0), |(epoch, _)| *epoch)
-    };
+    let epoch_at = |offset: Offset| head.epoch_of(offset).unwrap_or(LeaderEpoch(0));
     let markers = aborted.iter().chain(&head.aborted).map(|one| (one.last, Some(one.producer)));
     let epoch_starts = head.epochs.iter().map(|(_, start)| (*start, None));
     let mut stops =

@@ -107,13 +107,13 @@ async fn checks(cluster: &mut Cluster) -> Result<Vec<Check>, String> {
 /// Returns `None` for a cluster without an object store.
 fn tiering_check(responses: &disk_checks::Responses) -> Option<Check> {
     responses.values().flatten().find(|response| response.has_store)?;
-    let (mut paused, mut cause, mut unknown) = (Vec::new(), None, None);
+    let (mut paused, mut causes, mut unknown) = (Vec::new(), BTreeSet::new(), None);
     for (id, response) in responses {
         match response {
             Ok(response) if response.tiering_pause.is_empty() => {}
             Ok(response) => {
                 paused.push(format!("paused on broker {id}"));
-                cause.get_or_insert(response.tiering_pause.as_str());
+                causes.insert(response.tiering_pause.as_str());
             }
             Err(why) => unknown = Some(format!("broker {id} was not checked: {why}")),
         }
@@ -122,7 +122,7 @@ fn tiering_check(responses: &disk_checks::Responses) -> Option<Check> {
         "tiered-storage",
         &paused,
         "no conflict with the store is known".into(),
-        cause.unwrap_or_default(),
+        &Vec::from_iter(causes).join("; "),
     );
     Some(check.unless_unknown(unknown))
 }

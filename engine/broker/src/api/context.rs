@@ -323,6 +323,23 @@ impl<'a> Partitions<'a> {
         faults
     }
 
+    /// Names the partitions whose tiering has stalled, with the reason of the first.
+    pub(crate) async fn tiering_stalls(self) -> Option<String> {
+        const NAMES_MAX: usize = 10;
+        let mut stalls = Vec::new();
+        for to in self.0.node.represented_shards(self.0.id()).filter(|_| self.0.node.tiers()) {
+            stalls.extend(self.0.call(to, async |owner| owner.tiering_stalls()).await);
+        }
+        stalls.sort();
+        let ((first, why), others) = stalls.split_first()?;
+        let names =
+            Vec::from_iter(others.iter().take(NAMES_MAX).map(|(name, _)| &**name)).join(", ");
+        Some(match others.len() {
+            0 => format!("partition {first}: {why}"),
+            count => format!("partition {first} and {count} more ({names}): {why}"),
+        })
+    }
+
     /// Queues a move of the local replica to the log directory with the index `dir`. See
     /// `log_dir_mover::request_move`.
     pub(crate) async fn move_to_log_dir(

@@ -121,6 +121,8 @@ pub(crate) struct Tier {
     pub(crate) empty_ranges: RefCell<BTreeMap<Offset, Offset>>,
     pub(crate) leader: Cell<Option<Box<LeaderState>>>,
     pub(crate) status: Cell<TierStatus>,
+    /// The error of the last maintenance, if it is a lasting one.
+    pub(crate) failure: RefCell<Option<String>>,
     /// A tiered storage maintenance task exists for the partition, and is running or waiting to
     /// run.
     pub(crate) is_busy: Cell<bool>,

@@ -5,13 +5,13 @@ use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::shard::shard::Shard;
 use crate::shard::tiering_pause::Conflict;
 use model::{Offset, RecordBatch};
-use remote_storage::Head;
 use remote_storage::builder::header_crc;
-use remote_storage::failure::Failure;
+use remote_storage::failure::{Failure, unless_lost};
+use remote_storage::{Chunk, Entry, Head};
 
 /// Checks that the records in the bucket, as `head` (the partition's manifest) lists them, end
 /// within the local log, and with the batch that the log has there. A manifest whose records are
-/// all deleted matches the batches of any log. A mismatch on a leader pauses all tiering.
+/// all deleted matches the batches of any log. A mismatch stops the tiering of the partition.
 pub(super) async fn check(
     shard: &Shard,
     hosted: &HostedPartition,
@@ -65,26 +65,51 @@ async fn conflict_with(
             log.log_end()
         ));
     }
-    if newest.name.is_filler() {
+    if newest.name.is_filler() || has_last_batch(shard, hosted, head, newest).await? {
         return Ok(None);
     }
-    let last = end.plus(-1);
-    let mut is_same = log.epoch_of(last).is_none_or(|epoch| Some(epoch) == head.last_epoch());
-    // Only the batch's CRC exposes a cloned log directory, which has other records in the same
-    // epochs. It is not compared for a compacted topic in a cluster, whose replicas may differ.
-    let image = shard.image();
-    let topic = image.by_id.get(&hosted.id.topic_id);
-    let may_differ =
-        shard.node.is_in_cluster() && topic.is_none_or(|topic| topic.compaction.is_some());
-    if is_same && last >= local_start && !may_differ {
-        let mut pieces = Vec::new();
-        log.read_disk(last, 1, end, &mut pieces).await?;
-        let bytes = pieces.iter().map(|piece| &piece[..]).collect::<Vec<_>>().concat();
-        let batch = RecordBatch::split_first(&bytes).ok();
-        is_same = batch.is_some_and(|(batch, _)| header_crc(batch) == head.last_header_crc);
+    mismatch(format!("the bucket and the log have different records at offset {}", end.plus(-1)))
+}
+
+/// Whether compaction has changed or removed the batch that ended at `last`.
+fn is_compacted(batch: RecordBatch<'_>, last: Offset) -> bool {
+    batch.record_count() <= batch.last_offset_delta()
+        || batch.delete_horizon().is_some()
+        || batch.base_offset() > last
+}
+
+/// Whether the log has the bucket's last batch. Only its CRC exposes a cloned log directory, which
+/// has other records in the same epochs. Each replica compacts its own log, so the CRC does not count
+/// if either batch shows that.
+async fn has_last_batch(
+    shard: &Shard,
+    hosted: &HostedPartition,
+    head: &Head,
+    newest: &Entry,
+) -> Result<bool, Failure> {
+    let (log, last) = (&hosted.log, head.end.plus(-1));
+    let epoch_order = log.epoch_of(last).or(head.last_epoch()).cmp(&head.last_epoch());
+    if last < log.log_start() {
+        return Ok(epoch_order.is_eq());
     }
-    if is_same {
-        return Ok(None);
+    let mut pieces = Vec::new();
+    log.read_disk(last, 1, log.log_end(), &mut pieces).await?;
+    let bytes = pieces.iter().map(|piece| &piece[..]).collect::<Vec<_>>().concat();
+    let Ok((local, _)) = RecordBatch::split_first(&bytes) else { return Ok(false) };
+    let is_same = epoch_order.is_eq() && header_crc(local) == head.last_header_crc;
+    if is_same || !shard.node.is_in_cluster() {
+        return Ok(is_same);
     }
-    mismatch(format!("the bucket and the log have different records at offset {last}"))
+    // Filler has the epoch of the batch that follows it.
+    if epoch_order.is_gt() || epoch_order.is_eq() && is_compacted(local, last) {
+        return Ok(epoch_order.is_eq() || local.is_filler());
+    }
+    let archive = shard.remote.readable().await?;
+    let download = async {
+        let footer = archive.footer(hosted.id, newest).await?;
+        archive.covering_chunks(hosted.id, newest, &footer.chunks[footer.chunk_index(last)..]).await
+    };
+    let chunks = unless_lost(download.await)?.unwrap_or_default();
+    let stored = chunks.iter().flat_map(|chunk| Chunk::batches(chunk)).last();
+    Ok(stored.is_some_and(|it| it.is_filler() || epoch_order.is_eq() && is_compacted(it, last)))
 }

@@ -103,15 +103,24 @@ pub(super) async fn evict(
     let head = archive.head(hosted.id).await?.head;
     reads::see(shard, hosted, &head);
     tier.next_head_read.set(now + Duration::from_millis(shard.node.config.retention_check_ms));
-    // A follower that is behind the bucket cannot compare its log with it.
-    if head.entries.is_empty() || head.is_closed || head.end > hosted.last_stable_offset() {
+    // A follower outside the ISR may need the space to catch up with the bucket.
+    let stable = hosted.last_stable_offset();
+    let is_behind = head.end > stable;
+    let placed = topic.placed(hosted.id.partition.0);
+    let is_lagging = placed.is_some_and(|placed| !placed.in_sync.contains(&shard.node.id()));
+    if head.entries.is_empty() || head.is_closed || is_behind && !is_lagging {
         return Ok(false);
     }
-    let Some(end) = expired(hosted, retention, head.end).await?.max(compacted(hosted, &head))
+    let end = expired(hosted, retention, head.end).await?.max(compacted(hosted, &head));
+    let Some(end) = end.map(|end| end.min(stable)).filter(|end| *end > hosted.log.log_start())
     else {
         return Ok(!is_expired);
     };
-    agreement::check(shard, hosted, &head).await?;
+    if !is_behind {
+        agreement::check(shard, hosted, &head).await?;
+    } else if hosted.log.epoch_of(end.plus(-1)) != head.epoch_of(end.plus(-1)) {
+        return Ok(false);
+    }
     if head.start > hosted.log_start() {
         // This replica has not heard of a deletion yet.
         return Ok(false);

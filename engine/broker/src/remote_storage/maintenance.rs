@@ -109,7 +109,10 @@ fn consider(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, slots: Option<&Rc<B
     let Some(topic) = image.by_id.get(&hosted.id.topic_id) else { return };
     let is_tiered =
         topic.tiering.is_enabled || topic.tiering.deletes_on_disable || tier.start().is_some();
-    if !is_tiered || tier.is_busy.get() || hosted.is_closing() || hosted.log.is_offline() {
+    if !is_tiered {
+        return tier.report(|status| status.stall = None);
+    }
+    if tier.is_busy.get() || hosted.is_closing() || hosted.log.is_offline() {
         return;
     }
     // A repair may have removed the cause of a mismatch, so it ends the backoff.
@@ -135,7 +138,10 @@ pub(super) fn hurry(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>) {
 
 async fn run_urgent(shard: Rc<Shard>, hosted: Rc<HostedPartition>, work: Urgent) {
     let result = match work {
-        Urgent::Reconcile(epoch) => bootstrap::reconcile(&shard, &hosted, epoch).await,
+        Urgent::Reconcile(epoch) => {
+            hosted.tier.report(|status| status.stall = status.stall.or(Some(Stall::Store)));
+            bootstrap::reconcile(&shard, &hosted, epoch).await
+        }
         Urgent::Follow(epoch) => {
             let was_held = shard.awaits_bootstrap(&hosted, epoch);
             let result = match shard.is_tiered(hosted.id) {
@@ -198,6 +204,7 @@ fn settle(shard: &Shard, hosted: &HostedPartition, result: Result<bool, Failure>
         _ => (tier.retry.get().1 * 2).clamp(interval, interval * BACKOFF_INTERVALS_MAX),
     };
     tier.retry.set((clock::now() + backoff, backoff));
+    let has_failed_before = tier.status.get().stall.is_some_and(|it| it != Stall::Transaction);
     let stall = match &result {
         Ok(_) => tier.status.get().stall.filter(|stall| *stall == Stall::Transaction),
         Err(Failure::Ended | Failure::Fenced(Fenced::Deleted)) => None,
@@ -208,6 +215,13 @@ fn settle(shard: &Shard, hosted: &HostedPartition, result: Result<bool, Failure>
         Err(Failure::NoStore | Failure::Store(_) | Failure::Local(_)) => Some(Stall::Store),
     };
     tier.report(|status| status.stall = stall);
+    // One failed request is ordinary, and the broker reports a pause of all tiering itself.
+    let lasting = result.as_ref().err().filter(|failure| match failure {
+        Failure::Foreign(_) => false,
+        Failure::Mismatch(_) | Failure::Corrupt(_) => true,
+        _ => has_failed_before && stall.is_some(),
+    });
+    tier.failure.replace(lasting.map(Failure::to_string));
     note_dispute(shard, hosted, &result);
     if let (Err(failure), Some(_)) = (result, stall)
         && !matches!(failure, Failure::Foreign(_))
@@ -309,7 +323,7 @@ async fn compare(leader: &mut Leadership<'_>) -> Result<(), Failure> {
         return Ok(());
     }
     let result = leader.refresh().await;
-    if !matches!(result, Err(Failure::Store(_) | Failure::Foreign(_))) {
+    if !matches!(result, Err(Failure::Foreign(_))) {
         hosted.tier.head_read_in.set(current);
     }
     result

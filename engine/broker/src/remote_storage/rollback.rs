@@ -1,8 +1,9 @@
 //! Pauses tiering while the store or a broker's log directories have gone back in time.
 //!
-//! The checkpoint shows an older copy of a whole store or volume. The leaders' comparisons of their
-//! logs with their heads show an older head or prefix. After a start or a pause, nothing is uploaded
-//! or evicted until every leader on this broker has made that comparison.
+//! The checkpoint shows an older copy of a whole store or volume. A head that contradicts its
+//! leader's log stops only that partition. Only while the checkpoint or the broker's record of it is
+//! missing, the heads are the evidence for the whole store: the broker then waits until every leader
+//! has tried to read its head, and any contradiction pauses it.
 
 use crate::partitions::hosted_partition::Role;
 use crate::remote_storage::identity::directories;
@@ -34,8 +35,10 @@ struct Watch {
     outdated: Option<u64>,
     /// What the heads were last read for: the number of repairs, a pause, and a lost checkpoint.
     occasion: Option<(u64, bool, bool)>,
-    /// Whether all leaders have read their heads since `occasion` changed.
+    /// Whether all leaders have tried to read their heads since `occasion` changed.
     is_compared: bool,
+    /// Whether the checkpoint and this broker's record of it both exist.
+    has_checkpoint: bool,
     logged: Option<String>,
 }
 
@@ -81,7 +84,7 @@ async fn read_note(shard: &Shard) -> Option<Seen> {
     latest
 }
 
-/// Whether every leader of a tiered partition has read its head in the current comparison.
+/// Whether every leader of a tiered partition has tried to read its head in this comparison.
 async fn have_leaders_compared(shard: &Rc<Shard>) -> bool {
     let on_shard = |owner: Rc<Shard>| async move {
         let comparison = owner.node.remote.pause.comparison.load(Relaxed);
@@ -120,7 +123,7 @@ fn update_gaps(shard: &Shard, checkpoint: &mut Checkpoint, is_compared: bool) {
 }
 
 /// Why tiering must pause, with the remedy.
-fn cause_of(shard: &Shard, checkpoint: &Checkpoint) -> Option<String> {
+fn cause_of(shard: &Shard, checkpoint: &Checkpoint, has_checkpoint: bool) -> Option<String> {
     let store = shard.node.remote.location();
     if let Some(broker) = checkpoint.stale_brokers.first() {
         let wait = match shard.node.is_in_cluster() {
@@ -138,10 +141,13 @@ fn cause_of(shard: &Shard, checkpoint: &Checkpoint) -> Option<String> {
              weir.remote.storage.url, or add the missing objects and run `weir remote repair`"
         ));
     }
+    if has_checkpoint {
+        return None;
+    }
     let own = shard.node.remote.pause.findings().conflicts.values().next().cloned();
-    own.map(|conflict| conflict.message).or((!checkpoint.gaps.is_empty()).then(|| {
-        format!("{store} lacks records that a leader has evicted; run `weir remote repair`")
-    }))
+    own.map(|conflict| conflict.message).or((checkpoint.sequence == 0
+        && !checkpoint.gaps.is_empty())
+    .then(|| format!("{store} lacks records that a leader has evicted; run `weir remote repair`")))
 }
 
 impl Watch {
@@ -156,13 +162,14 @@ impl Watch {
         self.outdated =
             self.outdated.filter(|at| *at >= stored.sequence).and(Some(stored.sequence));
         remote.pause.findings().fenced = None;
+        self.has_checkpoint = stored.sequence > 0 && self.seen.is_some();
         let mut next = stored.clone();
         next.compare(me, self.seen, self.occasion.is_none());
         let cause = match next.stale_brokers.contains(&me.0) {
-            true => cause_of(shard, &next),
+            true => cause_of(shard, &next, true),
             false => self.compare_heads(shard, &mut next).await,
         };
-        let is_current = cause.is_none() && self.is_compared;
+        let is_current = cause.is_none() && (self.has_checkpoint || self.is_compared);
         self.conclude(shard, cause);
         // A clone's write would make the original's log directories look like a backup.
         let is_due =
@@ -188,7 +195,7 @@ impl Watch {
             self.is_compared = have_leaders_compared(shard).await;
         }
         update_gaps(shard, next, self.is_compared);
-        let cause = cause_of(shard, next);
+        let cause = cause_of(shard, next, self.has_checkpoint);
         let is_lost = next.sequence == 0 && self.seen.is_some_and(|seen| seen.stored > 0);
         let occasion = (next.repairs, cause.is_some(), is_lost);
         if self.occasion.replace(occasion) != Some(occasion) {
@@ -203,7 +210,7 @@ impl Watch {
         let verdict = &mut shard.node.remote.pause.findings().verdict;
         match &cause {
             Some(why) => *verdict = Some(Err(Failure::Foreign(why.clone()))),
-            None if self.is_compared => *verdict = Some(Ok(())),
+            None if self.has_checkpoint || self.is_compared => *verdict = Some(Ok(())),
             None => return,
         }
         match &cause {

@@ -192,14 +192,18 @@ async fn review(shard: &Shard) -> Result<(), Failure> {
     let archive = shard.remote.owned(clock::now()).await?;
     // A broker from a backup still has the topics that were deleted later.
     shard.node.remote.pause.check()?;
-    let prefix = archive.layout.trash_prefix();
+    // An object that keeps failing holds back only its own topic.
+    let (prefix, mut result) = (archive.layout.trash_prefix(), Ok(()));
     for object in archive.bucket.list(&prefix).await? {
         let Some(id) = object.key.strip_prefix(&prefix).and_then(TopicId::parse) else { continue };
         let deleted_ms = match read_entries::<TopicEntry>(&archive.bucket, &object.key).await {
             Ok(Some((header, ..))) => header.taken_ms,
             // Without the time of the deletion, the objects stay.
             Ok(None) | Err(Failure::Corrupt(_)) => continue,
-            Err(failure) => return Err(failure),
+            Err(failure) => {
+                result = Err(failure);
+                continue;
+            }
         };
         let Some(as_of_ms) = shard.node.metadata_as_of_ms() else { continue };
         let age = Duration::from_millis(as_of_ms.saturating_sub(deleted_ms).max(0).unsigned_abs());
@@ -212,13 +216,15 @@ async fn review(shard: &Shard) -> Result<(), Failure> {
                 );
             }
         } else if shard.is_first_broker() && age >= config.deleted_topic_retention {
-            let has_deleted = purge(shard, id, true).await?;
-            if !has_deleted && age >= config.deleted_topic_retention + config.delete_delay {
-                archive.bucket.delete(&[object.key]).await?;
+            match purge(shard, id, true).await {
+                Ok(false) if age >= config.deleted_topic_retention + config.delete_delay => {
+                    archive.bucket.delete(&[object.key]).await?;
+                }
+                purged => result = result.and(purged.map(drop)),
             }
         }
     }
-    Ok(())
+    result
 }
 
 async fn purge_marked(shard: &Shard) -> Result<(), Failure> {

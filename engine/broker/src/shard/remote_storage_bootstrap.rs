@@ -1,11 +1,14 @@
 //! A shard's part in tiered storage: which replicas may start from the bucket, and reopening them.
 
 use crate::partitions::hosted_partition::HostedPartition;
+use crate::partitions::remote_log::Stall;
 use crate::shard::shard::Shard;
 use metadata::image::TopicImage;
 use model::{LeaderEpoch, Offset, TopicPartition};
 use remote_storage::failure::Failure;
+use runtime::clock;
 use std::rc::Rc;
+use std::time::Duration;
 use storage::directory::log_manager::Opened;
 use storage::{Recovered, StorageError};
 
@@ -59,6 +62,32 @@ impl Shard {
             && (hosted.log.log_end() == Offset::ZERO && self.is_tiered(hosted.id)
                 || self.lacks_local_records(hosted))
             && self.is_spare_replica(hosted.id, epoch)
+    }
+
+    /// The name of each replica that waits for the bucket or cannot tier, with the reason.
+    pub(crate) fn tiering_stalls(&self) -> Vec<(String, String)> {
+        let (image, mut stalls) = (self.image(), Vec::new());
+        let timeout = Duration::from_millis(self.node.config.transactions.timeout_ms_max as u64);
+        let reason = |hosted: &HostedPartition| {
+            let (status, failure) =
+                (hosted.tier.status.get(), hosted.tier.failure.borrow().clone());
+            let hangs =
+                status.stall? == Stall::Transaction && clock::now() > status.due_since? + timeout;
+            let topic = image.by_id.get(&hosted.id.topic_id)?;
+            let placed = topic.placed(hosted.id.partition.0)?;
+            if placed.leader == self.node.id() && hosted.must_reconcile(topic, placed) {
+                let error = failure.as_deref().unwrap_or("the store has not responded");
+                return Some(format!(
+                    "the leader may lack uploaded records, and serves no client until it has read the bucket: {error}"
+                ));
+            }
+            let remedy = "a transaction hangs; see `weir transaction producers TOPIC --open`";
+            failure.or(hangs.then(|| remedy.to_owned()))
+        };
+        self.visit_hosted(|hosted| {
+            stalls.extend(reason(hosted).map(|why| (hosted.name.to_string(), why)))
+        });
+        stalls
     }
 
     /// Takes a partition out of service while `work` changes its log, and then serves it again.

@@ -50,12 +50,6 @@ impl TieringPause {
 
     /// Fails while tiering is paused, and with `Failure::Ended` before the first verdict.
     pub(crate) fn check(&self) -> Result<(), Failure> {
-        let findings = self.findings();
-        match (findings.verdict.clone(), findings.conflicts.values().next()) {
-            (None | Some(Ok(())), Some(conflict)) => {
-                Err(Failure::Foreign(conflict.message.clone()))
-            }
-            (verdict, _) => verdict.unwrap_or(Err(Failure::Ended)),
-        }
+        self.findings().verdict.clone().unwrap_or(Err(Failure::Ended))
     }
 }

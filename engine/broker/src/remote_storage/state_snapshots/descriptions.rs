@@ -60,7 +60,10 @@ impl Descriptions {
             Ok((id, (digest(&content), now + VERIFY_INTERVAL)))
         };
         let is_complete = due.len() <= TOPICS_PER_CALL;
-        self.0.extend(for_each(due.into_iter().take(TOPICS_PER_CALL), CONCURRENCY, write).await?);
-        Ok(is_complete)
+        // One description that keeps failing must not hold back the others.
+        let attempt = async |one| Ok(write(one).await);
+        let results = for_each(due.into_iter().take(TOPICS_PER_CALL), CONCURRENCY, attempt).await?;
+        self.0.extend(results.iter().flatten().copied());
+        results.into_iter().find_map(Result::err).map_or(Ok(is_complete), Err)
     }
 }

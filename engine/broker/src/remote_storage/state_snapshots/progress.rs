@@ -12,6 +12,7 @@ use config::logging::warning_of;
 use metadata::image::TopicImage;
 use metadata::topic_settings::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use model::{Marker, Offset, RecordBatch, TopicPartition};
+use remote_storage::Head;
 use remote_storage::cut::{
     CLOCK_SKEW_MS_MAX, Evidence, Progress, ProgressEntry, StoredCut, progress_key, question_key,
 };
@@ -114,7 +115,15 @@ impl Publisher {
         }
         let (mut next, mut is_new) = (self.published.clone().unwrap_or_default(), is_due);
         let (sampled, cut_ms) = (sample(shard).await, shard.node.remote.cut_ms.load(Relaxed));
-        next.retain(|id, known| known.complete_ms > cut_ms || sampled.contains_key(id));
+        // A repair needs the last range of a partition whose head has become unusable.
+        let image = shard.image();
+        let leads = |id: &TopicPartition| {
+            let topic = image.by_id.get(&id.topic_id).filter(|topic| is_in_cut(topic));
+            topic
+                .and_then(|it| it.placed(id.partition.0))
+                .is_some_and(|it| it.leader == shard.node.id())
+        };
+        next.retain(|id, known| known.complete_ms > cut_ms || leads(id));
         for (id, progress) in sampled {
             let start = |one: &Progress| one.head.map_or(0, |(start, _)| start);
             is_new |= next.get(&id).is_none_or(|known| {
@@ -239,7 +248,7 @@ async fn sample_shard(shard: Rc<Shard>, stored: Arc<StoredCommits>) -> Partition
             continue;
         };
         let (rules, is_offsets) = (&topic.tiering, topic.name == OFFSETS_TOPIC);
-        let head = hosted.tier.head().filter(|head| head.sequence > 0);
+        let head = trusted_head(&hosted).filter(|head| head.sequence > 0);
         let head = head.map(|head| (head.start.0, head.end.0));
         // A topic whose uploads are off or delayed must not hold back the others' restore point.
         if !has_transactions || !is_offsets && (!rules.copies || rules.copy_lag.is_some()) {
@@ -264,12 +273,17 @@ async fn sample_shard(shard: Rc<Shard>, stored: Arc<StoredCommits>) -> Partition
     all
 }
 
-/// The first offset that the bucket still lacks. Returns `None` if the leader has not read the
-/// partition's manifest in the bucket, or cannot trust it.
-fn uploaded_end(hosted: &HostedPartition) -> Option<Offset> {
+/// The partition's head, unless it contradicts the log or has another writer.
+fn trusted_head(hosted: &HostedPartition) -> Option<Rc<Head>> {
     let is_trusted =
         !matches!(hosted.tier.status.get().stall, Some(Stall::Fenced | Stall::Mismatch));
-    let head = hosted.tier.head().filter(|_| is_trusted)?;
+    let has_gap = |head: &Head| head.end.max(hosted.log_start()) < hosted.log.log_start();
+    hosted.tier.head().filter(|head| is_trusted && !has_gap(head))
+}
+
+/// The first offset that the bucket still lacks, if that is known.
+fn uploaded_end(hosted: &HostedPartition) -> Option<Offset> {
+    let head = trusted_head(hosted)?;
     Some(head.end.max(hosted.log.log_start()).min(hosted.log.log_end()))
 }
 

@@ -20,7 +20,16 @@ impl Stage {
 }
 
 #[test]
-fn older_head_pauses_the_other_brokers_too_until_it_is_repaired() {
+fn older_head_stops_only_its_partition_until_it_is_repaired() {
+    bring_back_older_head(false);
+}
+
+#[test]
+fn older_head_pauses_the_other_brokers_too_if_the_store_has_no_checkpoint() {
+    bring_back_older_head(true);
+}
+
+fn bring_back_older_head(loses_checkpoint: bool) {
     let mut stage = Stage::new(0, 3, FakeStore::new(), &[]);
     stage.create_topic(2, 1);
     let write_other = async |mut leaders| produce(&mut leaders, 1, -1, &batch(0, None)).await;
@@ -30,13 +39,19 @@ fn older_head_pauses_the_other_brokers_too_until_it_is_repaired() {
     let older = stage.store.objects();
     stage.write_and_upload(9);
     stage.until_evicted(1);
+    stage.pass(500);
     stage.bring_back(&older, &stage.head_key());
+    if loses_checkpoint {
+        let key = stage.store.keys().into_iter().find(|key| key.ends_with("/checkpoint")).unwrap();
+        stage.store.remove(&key);
+    }
     stage.write(3);
     assert!(stage.is_cluster_paused());
     let before = stage.data_keys();
     stage.run.run_client(write_other);
     stage.pass(500);
-    assert_eq!((stage.data_keys(), stage.stalled(2, "mismatch")), (before, 1.0));
+    let is_paused = [stage.data_keys() == before, stage.stalled(2, "mismatch") > 0.0];
+    assert_eq!((is_paused, stage.stalled(1, "mismatch")), ([loses_checkpoint; 2], 1.0));
     assert!(stage.faults().iter().any(|fault| fault.problem.contains("lacks this object")));
     assert!(stage.repair(false).is_empty() && !stage.is_cluster_paused());
     stage.until_uploaded();
