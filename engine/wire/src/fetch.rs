@@ -51,7 +51,8 @@ pub struct FetchRequest<'a> {
     pub partition_count: usize,
     topics: Reader<'a>,
     forgotten: Reader<'a>,
-    version: i16,
+    /// The API version of the request.
+    pub version: i16,
 }
 
 /// One partition of a Fetch request.

@@ -11,10 +11,18 @@ use partition::Producers;
 use remote_storage::Chunk;
 use runtime::buffer::SharedBytes;
 
+/// Older versions of Fetch get no response of only empty batches, at which kafka-go rewinds.
+const ONLY_EMPTY_SINCE: i16 = 11;
+
 /// Removes the filler from the batches in `pieces[first..]`. Of adjacent empty batches, it keeps only
 /// those that are the last of their producers. If nothing would remain, the last batch stays, so that
 /// the consumer's position reaches the end of the log.
-pub(crate) fn omit(pieces: &mut Vec<SharedBytes>, first: usize, producers: &Producers) {
+pub(crate) fn omit(
+    pieces: &mut Vec<SharedBytes>,
+    first: usize,
+    producers: &Producers,
+    version: i16,
+) {
     let mut sizes = heads(&pieces[first..]).map(|(_, head)| RecordBatch::total_bytes(&head));
     if !sizes.any(|bytes| bytes == Some(BATCH_HEADER_BYTES)) {
         return;
@@ -31,7 +39,9 @@ pub(crate) fn omit(pieces: &mut Vec<SharedBytes>, first: usize, producers: &Prod
         kept.extend(Chunk::batches(&bytes).last().map(RecordBatch::bytes));
     }
     pieces.truncate(first);
-    pieces.push(SharedBytes::copy_of(&kept.concat()));
+    if version >= ONLY_EMPTY_SINCE || stored.iter().any(|batch| batch.record_count() > 0) {
+        pieces.push(SharedBytes::copy_of(&kept.concat()));
+    }
 }
 
 #[cfg(test)]
@@ -40,7 +50,7 @@ mod tests {
     use model::{BatchBuilder, BatchFilter, Compression, Offset, Producer, ProducerId};
 
     /// Filters batches with `r`ecords, `f`iller, `e`mptied ones and the emptied `l`ast of a producer.
-    fn served(kinds: &str) -> String {
+    fn served(kinds: &str, version: i16) -> String {
         let (mut stored, mut producers) = (Vec::new(), Producers::default());
         for (offset, kind) in (0i64..).zip(kinds.chars()) {
             let mut builder = BatchBuilder::default();
@@ -59,7 +69,7 @@ mod tests {
             stored.extend([&offset.to_be_bytes(), &bytes[8..]].concat());
         }
         let mut pieces = Vec::from_iter(stored.chunks(50).map(SharedBytes::copy_of));
-        omit(&mut pieces, 0, &producers);
+        omit(&mut pieces, 0, &producers, version);
         let bytes = Vec::from_iter(pieces.iter().flat_map(|piece| piece.to_vec()));
         Chunk::batches(&bytes).map(|batch| batch.base_offset().to_string()).collect()
     }
@@ -67,6 +77,10 @@ mod tests {
     #[test]
     fn consumer_gets_only_the_empty_batches_that_kafka_keeps() {
         let stored = ["rr", "frffrf", "rflfr", "rfer", "eefer", "elelr", "fff", "ee"];
-        assert_eq!(stored.map(served), ["01", "14", "024", "023", "4", "134", "2", "1"]);
+        assert_eq!(
+            stored.map(|it| served(it, 11)),
+            ["01", "14", "024", "023", "4", "134", "2", "1"]
+        );
+        assert_eq!(["ff", "l", "flr"].map(|it| served(it, 10)), ["", "", "12"]);
     }
 }

@@ -292,3 +292,35 @@ fn segment_that_has_lost_its_end_serves_the_batches_before_it() {
         assert_eq!(consume(log, 0, BATCHES).await, [0, 1, 2, 3, 4]);
     });
 }
+
+#[test]
+fn read_continues_past_filler_with_whole_batches_and_never_sends_it_unseen() {
+    with_log(0, async |log, _| {
+        let mut builder = BatchBuilder::default();
+        for _ in 0..2 {
+            let (filler, _) = RecordBatch::split_first(builder.gap(5)).unwrap();
+            log.append(filler, log.log_end(), LeaderEpoch(2)).unwrap();
+        }
+        (0..40).for_each(|_| append(log, 2));
+        flush(log).await;
+        let check = async |log: &Log| {
+            for bytes_max in [1, 100, 150, 5000] {
+                let mut out = Vec::new();
+                log.read_disk(Offset(BATCHES), bytes_max, log.log_end(), &mut out).await.unwrap();
+                let bytes = Vec::from_iter(out.iter().flat_map(|piece| piece.to_vec()));
+                assert_eq!(valid_batches(&bytes), [0, 5, 10].map(|at| (BATCHES + at, 2)));
+            }
+            for offset in (BATCHES - 10..BATCHES).map(Offset) {
+                let (bounds, mut out) = (bounds(log.log_end()), Vec::new());
+                let read = log.read_for_fetch(offset, bounds, Delivery::ZeroCopy, &mut out).await;
+                assert!(read.unwrap().file.is_none() && log.may_have_empty_batch(offset));
+            }
+            range_at(log, 0).await;
+        };
+        check(log).await;
+        assert!(!log.may_have_empty_batch(Offset(BATCHES + 10)));
+        log.close().await.unwrap();
+        let reopened = Log::open(&log.home(), ID, SETTINGS, &PartitionNotes::default()).await;
+        check(&reopened.unwrap().0).await;
+    });
+}

@@ -281,7 +281,8 @@ impl PartitionRead {
         }
         if part.pieces.len() > first_piece {
             if is_client(fetch) && self.hosted.log.may_have_empty_batch(self.offset) {
-                empty_batches::omit(&mut part.pieces, first_piece, &self.hosted.producers.borrow());
+                let producers = self.hosted.producers.borrow();
+                empty_batches::omit(&mut part.pieces, first_piece, &producers, fetch.version);
             }
             let mut is_whole = part.keep_within(first_piece, self.memory_bytes_max());
             if fetch.replica_id >= 0 {
@@ -319,7 +320,8 @@ impl PartitionRead {
                 Err(error) => self.result = FetchResult::refused(error),
             }
             if is_client(fetch) {
-                empty_batches::omit(&mut part.pieces, first_piece, &self.hosted.producers.borrow());
+                let producers = self.hosted.producers.borrow();
+                empty_batches::omit(&mut part.pieces, first_piece, &producers, fetch.version);
             }
             part.keep_within(first_piece, bytes_max);
         }
