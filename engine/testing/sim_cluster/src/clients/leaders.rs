@@ -8,6 +8,7 @@ use sim::history::Send;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
+use std::time::Duration;
 use wire::messages::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
     EndTxnRequest, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse,
@@ -18,6 +19,14 @@ use wire::messages::{
 /// The IP address of a broker.
 pub(crate) fn address_of(broker: i32) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, broker as u8))
+}
+
+/// The result of `weir cluster health` for a cluster with this number of brokers.
+pub(crate) async fn health(brokers: i32) -> Result<(), String> {
+    let servers = Vec::from_iter((1..=brokers).map(|id| format!("{}:9092", address_of(id))));
+    let request_timeout = Some(Duration::from_millis(500));
+    let settings = client::Settings { request_timeout, ..client::Settings::plaintext("x") };
+    admin::check_health(&mut client::Cluster::open(&servers.join(","), &settings).await?).await
 }
 
 /// A client's connections to the brokers, and its cache of partition leaders.
@@ -122,14 +131,16 @@ impl Leaders {
         self.list_offset(topic, partition, -2).await
     }
 
-    async fn list_offset(&mut self, topic: &str, partition: i32, timestamp: i64) -> i64 {
+    pub(crate) async fn list_offset(&mut self, topic: &str, partition: i32, timestamp: i64) -> i64 {
         let requested =
             ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() };
         let topics = vec![ListOffsetsTopic { name: topic.to_owned(), partitions: vec![requested] }];
+        // The local log start offset needs version 8 (KIP-405).
+        let version = if timestamp < -2 { 8 } else { 5 };
         let request = ListOffsetsRequest { topics, ..Default::default() };
         loop {
             let told: Option<ListOffsetsResponse> = match self.of(topic, partition).await {
-                Some(peer) => peer.request(&request, 5).await,
+                Some(peer) => peer.request(&request, version).await,
                 None => None,
             };
             let told = told.map(|mut told| told.topics.remove(0).partitions.remove(0));

@@ -5,6 +5,7 @@
 
 pub(crate) mod administrator;
 pub(crate) mod assigned;
+pub(crate) mod bystanders;
 pub(crate) mod cold_readers;
 pub(crate) mod kafka_follower;
 pub(crate) mod leaders;

@@ -26,9 +26,9 @@ pub(crate) const CLOCK_OFFSET_MS_MAX: i64 = TIMEOUT_MS as i64 / 4;
 
 type PartitionKey = (&'static str, i32);
 
-struct Patient {
+pub(crate) struct Patient {
     shared: Rc<Shared>,
-    leaders: Leaders,
+    pub(crate) leaders: Leaders,
     protocol: Protocol,
     id: String,
     producer: Producer,
@@ -40,25 +40,7 @@ struct Patient {
 
 /// Writes transactions until the fault phase ends.
 pub(crate) async fn write_patiently(shared: Rc<Shared>, protocol: Protocol) {
-    let mut patient = Patient {
-        leaders: Leaders::new(&shared),
-        shared: Rc::clone(&shared),
-        protocol,
-        id: String::new(),
-        producer: Producer { id: ProducerId(-1), epoch: -1 },
-        sequences: BTreeMap::new(),
-        may_come_late: false,
-    };
-    // Each attempt uses a new transactional ID, because a delayed initial InitProducerId would
-    // fence the producer.
-    for number in 0.. {
-        patient.id = format!("patient-{number}");
-        if let Some((ErrorCode::None, producer)) = patient.init_producer_id().await {
-            patient.producer = producer;
-            break;
-        }
-        shared.sleep_up_to(20).await;
-    }
+    let mut patient = Patient::new(&shared, protocol, "patient").await;
     while shared.in_fault_phase() {
         patient.transact().await;
         shared.keep_pace(10).await;
@@ -67,14 +49,36 @@ pub(crate) async fn write_patiently(shared: Rc<Shared>, protocol: Protocol) {
 }
 
 impl Patient {
+    /// Initializes a producer whose transactional ID starts with `name`.
+    pub(crate) async fn new(shared: &Rc<Shared>, protocol: Protocol, name: &str) -> Self {
+        let mut patient = Self {
+            leaders: Leaders::new(shared),
+            shared: Rc::clone(shared),
+            protocol,
+            id: String::new(),
+            producer: Producer { id: ProducerId(-1), epoch: -1 },
+            sequences: BTreeMap::new(),
+            may_come_late: false,
+        };
+        // Each attempt uses a new transactional ID, because a delayed initial InitProducerId would
+        // fence the producer.
+        for number in 0.. {
+            patient.id = format!("{name}-{number}");
+            if let Some((ErrorCode::None, producer)) = patient.init_producer_id().await {
+                patient.producer = producer;
+                break;
+            }
+            shared.sleep_up_to(20).await;
+        }
+        patient
+    }
+
     async fn transact(&mut self) {
         let mut step =
             Step { process: PROCESS, transactional: true, start: Some(tick()), ..Step::default() };
         for _ in 0..=self.shared.below(3) {
             let place = any_partition(&self.shared);
-            if self.protocol == Protocol::V1 {
-                self.add_partition(place).await;
-            }
+            self.add_partition(place).await;
             step.operations.push(Operation::Send(self.send(place).await));
         }
         // Clients also abort a transaction by bumping the epoch (KIP-360).
@@ -82,7 +86,7 @@ impl Patient {
         let commits = !is_dropped && !self.shared.one_in(5);
         step.commit = commits.then(tick);
         if !is_dropped {
-            self.end(commits).await;
+            self.end(commits).await.expect("EndTxn gets no fatal error");
         }
         if is_dropped || self.may_come_late {
             self.producer = self.retry("asks for an epoch", Self::init_producer_id).await;
@@ -104,16 +108,24 @@ impl Patient {
         what: &str,
         send: impl AsyncFn(&mut Self) -> Option<(ErrorCode, T)>,
     ) -> T {
+        self.try_retry(what, send).await.unwrap_or_else(|error| {
+            panic!("{:?} of {} {what}, and gets a fatal error: {error:?}", self.producer, self.id)
+        })
+    }
+
+    /// Retries a request until it succeeds or gets a non-retriable error.
+    async fn try_retry<T>(
+        &mut self,
+        what: &str,
+        send: impl AsyncFn(&mut Self) -> Option<(ErrorCode, T)>,
+    ) -> Result<T, ErrorCode> {
         loop {
             self.shared.set_activity(PROCESS, what);
             match send(self).await {
-                Some((ErrorCode::None, granted)) => return granted,
-                Some((error, _)) => assert!(
-                    error.is_retriable() || error == ErrorCode::ConcurrentTransactions,
-                    "{:?} of {} {what}, and gets a fatal error: {error:?}",
-                    self.producer,
-                    self.id
-                ),
+                Some((ErrorCode::None, granted)) => return Ok(granted),
+                Some((ErrorCode::ConcurrentTransactions, _)) => {}
+                Some((error, _)) if error.is_retriable() => {}
+                Some((error, _)) => return Err(error),
                 None => self.may_come_late = true,
             }
             self.shared.sleep_up_to(15).await;
@@ -134,7 +146,11 @@ impl Patient {
         Some((ErrorCode::from_code(response.error_code), producer))
     }
 
-    async fn add_partition(&mut self, (topic, partition): PartitionKey) {
+    /// Adds a partition to the transaction, unless Produce does so.
+    pub(crate) async fn add_partition(&mut self, (topic, partition): PartitionKey) {
+        if self.protocol == Protocol::V2 {
+            return;
+        }
         let joins = AddPartitionsToTxnTopic { name: topic.to_owned(), partitions: vec![partition] };
         let request = AddPartitionsToTxnRequest {
             transactional_id: self.id.clone(),
@@ -153,8 +169,24 @@ impl Patient {
 
     async fn send(&mut self, place: PartitionKey) -> Send {
         let value = self.shared.next_value();
+        let (bytes, partition) = (self.shared.bytes_of(value), name_of(place.0, place.1));
+        let build = |(producer, sequence)| batch_of(&bytes, Some((producer, sequence, true)));
+        let offset = self.send_batch(place, build).await;
+        self.shared.count(|outcome| {
+            outcome.sent += 1;
+            outcome.acknowledged += 1;
+        });
+        Send { partition, value, offset: Some(offset), acknowledged: true, input: None }
+    }
+
+    /// Sends a batch of one record, built from the producer and its sequence. Returns the offset.
+    pub(crate) async fn send_batch(
+        &mut self,
+        place: PartitionKey,
+        build: impl FnOnce((Producer, i32)) -> Vec<u8>,
+    ) -> i64 {
         let sequence = self.sequences.entry(place).or_default();
-        let batch = batch_of(&self.shared.bytes_of(value), Some((self.producer, *sequence, true)));
+        let batch = build((self.producer, *sequence));
         *sequence += 1;
         let version = if self.protocol == Protocol::V2 { 12 } else { 11 };
         let send = async |me: &mut Self| {
@@ -167,16 +199,10 @@ impl Patient {
             }
             reported
         };
-        let partition = name_of(place.0, place.1);
-        let offset = self.retry(&format!("sends {value} to {partition}"), send).await;
-        self.shared.count(|outcome| {
-            outcome.sent += 1;
-            outcome.acknowledged += 1;
-        });
-        Send { partition, value, offset: Some(offset), acknowledged: true, input: None }
+        self.retry(&format!("sends to {}", name_of(place.0, place.1)), send).await
     }
 
-    async fn end(&mut self, committed: bool) {
+    pub(crate) async fn end(&mut self, committed: bool) -> Result<(), ErrorCode> {
         let request = EndTxnRequest {
             transactional_id: self.id.clone(),
             producer_id: self.producer.id.0,
@@ -191,10 +217,11 @@ impl Patient {
                 Producer { id: ProducerId(response.producer_id), epoch: response.producer_epoch };
             Some((ErrorCode::from_code(response.error_code), next))
         };
-        let next = self.retry(if committed { "commits" } else { "aborts" }, send).await;
+        let next = self.try_retry(if committed { "commits" } else { "aborts" }, send).await?;
         if self.protocol == Protocol::V2 {
             self.producer = next;
             self.sequences.clear();
         }
+        Ok(())
     }
 }

@@ -1,11 +1,12 @@
 //! The cells of the damage matrix, and the effect of each fault on a disk.
 
-use model::RecordBatch;
+use model::{RecordBatch, TopicId};
 use runtime::random::Random;
 use runtime::simulated::{Disk, SavedFile};
 use std::path::{Path, PathBuf};
+use storage::directory::catalog::Catalog;
 
-const BLOCK_BYTES: usize = 4096;
+pub(super) const BLOCK_BYTES: usize = 4096;
 
 /// A kind of file. A segment belongs to the topic that the variant names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +89,13 @@ impl Case {
 /// The content of a file, which is empty if the file is missing.
 pub(super) fn content(disk: &Disk, path: &Path) -> Vec<u8> {
     disk.copy_of(path).bytes()
+}
+
+/// The ID of a topic, according to a node's catalog.
+pub(super) fn topic_id(disk: &Disk, name: &str) -> TopicId {
+    let catalog = Catalog::decode(&content(disk, Path::new("/a/catalog.0")));
+    let topics = catalog.expect("the catalog is intact").topics;
+    topics.iter().find(|topic| &*topic.name == name).expect("it was created").id
 }
 
 /// What a fault did to a file.

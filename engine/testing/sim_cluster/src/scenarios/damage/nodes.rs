@@ -1,6 +1,6 @@
 //! The machines of the damage matrix, and the operator's commands on them.
 
-use crate::clients::leaders::{Leaders, address_of};
+use crate::clients::leaders::{Leaders, address_of, health};
 use crate::shared::{Phase, Shared};
 use broker::server::{self, HostResources};
 use broker::{read_snapshot, read_state_record};
@@ -33,6 +33,10 @@ pub(super) struct Nodes {
     pub(super) random: Random,
     pub(super) shared: Rc<Shared>,
     pub(super) all: Vec<Node>,
+    /// Whether the nodes form a KRaft cluster, in which each is also a controller.
+    pub(super) has_controllers: bool,
+    /// Further settings of every node.
+    pub(super) settings: Vec<(&'static str, String)>,
     client: MachineNumber,
 }
 
@@ -50,7 +54,15 @@ impl Nodes {
         let shared = Shared::new(random.next_u64());
         shared.brokers.set(count);
         shared.phase.set(Phase::Ending);
-        Self { world, random, shared, all, client }
+        Self {
+            world,
+            random,
+            shared,
+            all,
+            has_controllers: count > 1,
+            settings: Vec::new(),
+            client,
+        }
     }
 
     fn addresses(&self, port: u16) -> String {
@@ -58,7 +70,7 @@ impl Nodes {
         Vec::from_iter(all).join(",")
     }
 
-    pub(super) fn start(&mut self, node: usize) {
+    pub(super) fn config(&self, node: usize) -> Config {
         let (id, dirs) = (node as i32 + 1, self.all[node].log_dirs);
         let address = address_of(id);
         let mut settings = format!(
@@ -68,7 +80,7 @@ impl Nodes {
              offsets.topic.num.partitions=1 transaction.state.log.num.partitions=1 \
              auto.create.topics.enable=false listeners=PLAINTEXT://{address}:9092"
         );
-        if self.all.len() > 1 {
+        if self.has_controllers {
             settings += &format!(
                 ",CONTROLLER://{address}:9093 process.roles=broker,controller \
                  controller.quorum.bootstrap.servers={} metadata.log.dir=/metadata \
@@ -79,9 +91,15 @@ impl Nodes {
             );
         }
         let pairs = settings.split(' ').filter_map(|pair| pair.split_once('='));
+        let pairs = pairs.chain(self.settings.iter().map(|(name, value)| (*name, &**value)));
         let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let mut config = Config::from_pairs(pairs).expect("the settings are valid");
         config.journal_bytes = 1024 * 1024;
+        config
+    }
+
+    pub(super) fn start(&mut self, node: usize) {
+        let (id, config) = (node + 1, self.config(node));
         self.all[node].stop = Arc::default();
         let [stop, exit] = [(); 2].map(|()| Arc::clone(&self.all[node].stop));
         let resources = HostResources {
@@ -155,12 +173,8 @@ impl Nodes {
 
     /// The result of `weir cluster health`.
     pub(super) fn health(&mut self) -> Result<(), String> {
-        let servers = self.addresses(9092);
-        self.client(async move |_| {
-            let request_timeout = Some(Duration::from_millis(500));
-            let settings = client::Settings { request_timeout, ..client::Settings::plaintext("x") };
-            admin::check_health(&mut client::Cluster::open(&servers, &settings).await?).await
-        })
+        let brokers = self.shared.brokers.get();
+        self.client(async move |_| health(brokers).await)
     }
 
     /// `weir repair` for a stopped node, with or without `--execute`. The result is whether

@@ -4,8 +4,9 @@
 //! 2. Otherwise the documented remedy keeps every intact record and committed offset.
 //! 3. Health is red exactly while something is unavailable or unrepaired.
 
-use super::case::{Case, Damage, Fault, Moment, Target, content};
+use super::case::{Case, Damage, Fault, Moment, Target, topic_id};
 use super::nodes::{Nodes, SESSION_MS};
+use super::tiered_cells::Cell;
 use super::workload::{self, Served, TOPICS, Written};
 use crate::shared::Outcome;
 use model::RecordBatch;
@@ -14,7 +15,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
-use storage::directory::catalog::Catalog;
 
 /// Within this time a node starts, and the scrubber reads everything.
 const SETTLE_MS: u64 = 2000;
@@ -36,6 +36,9 @@ struct Run {
 /// If a property is violated.
 #[must_use]
 pub fn run_damage(seed: u64) -> Outcome {
+    if let Some(cell) = Cell::of(seed) {
+        return cell.run(seed);
+    }
     let case = Case::of(seed);
     println!("seed {seed}: {case:?}");
     let mut run = Run::new(seed, case);
@@ -167,10 +170,7 @@ impl Run {
     }
 
     fn dir_of(&self, name: &str) -> PathBuf {
-        let catalog = Catalog::decode(&content(&self.disk, Path::new("/a/catalog.0")));
-        let topics = catalog.expect("the catalog is intact").topics;
-        let topic = topics.iter().find(|topic| &*topic.name == name).expect("it was created");
-        PathBuf::from(format!("/a/partitions/{}-0", topic.id))
+        PathBuf::from(format!("/a/partitions/{}-0", topic_id(&self.disk, name)))
     }
 
     fn hit_a_file(&mut self, older: &BTreeMap<PathBuf, SavedFile>) {

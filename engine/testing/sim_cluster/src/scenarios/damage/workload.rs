@@ -58,20 +58,24 @@ pub(super) async fn create_topics(shared: &Shared, leaders: &mut Leaders) {
         };
         // Each node leads one partition without records, which has one follower.
         let (partitions, replicas) = if name == "empty" { (3, 2) } else { (1, 3) };
-        let topics = vec![CreatableTopic {
+        let topic = CreatableTopic {
             name: name.to_owned(),
             num_partitions: Some(partitions),
             replication_factor: Some(shared.brokers.get().min(replicas) as i16),
             configs: configs.map(config).into(),
             ..Default::default()
-        }];
-        let request = CreateTopicsRequest { topics, ..Default::default() };
-        let exists = |response: CreateTopicsResponse| {
-            [0, ErrorCode::TopicAlreadyExists.code()].contains(&response.topics[0].error_code)
         };
-        while !leaders.any().request(&request, 5).await.is_some_and(exists) {
-            shared.sleep_up_to(200).await;
-        }
+        create_topic(shared, leaders, topic).await;
+    }
+}
+
+pub(super) async fn create_topic(shared: &Shared, leaders: &mut Leaders, topic: CreatableTopic) {
+    let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    let exists = |response: CreateTopicsResponse| {
+        [0, ErrorCode::TopicAlreadyExists.code()].contains(&response.topics[0].error_code)
+    };
+    while !leaders.any().request(&request, 5).await.is_some_and(exists) {
+        shared.sleep_up_to(200).await;
     }
 }
 

@@ -13,7 +13,7 @@ use std::cell::RefCell;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
-pub(super) const STORE: SocketAddr =
+pub(crate) const STORE: SocketAddr =
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 202)), 9000);
 
 /// Broker settings with sizes and intervals so small that a few records go through every stage of
@@ -37,7 +37,7 @@ pub(super) fn tiered_topic() -> TopicSettings {
 }
 
 /// The settings of a broker whose store is at this address.
-pub(super) fn settings_for(store: SocketAddr) -> Vec<(&'static str, String)> {
+pub(crate) fn settings_for(store: SocketAddr) -> Vec<(&'static str, String)> {
     let access = [
         ("weir.remote.storage.url", format!("s3://{}/", fake::BUCKET)),
         ("weir.remote.storage.endpoint", format!("http://{store}")),

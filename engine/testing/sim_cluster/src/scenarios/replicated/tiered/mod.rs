@@ -2,7 +2,7 @@
 //!
 //! In: a seed. Out: what was checked, or a panic. Never: real files, sockets or time.
 
-mod cluster;
+pub(crate) mod cluster;
 #[cfg(test)]
 mod deletion_scenes;
 #[cfg(test)]

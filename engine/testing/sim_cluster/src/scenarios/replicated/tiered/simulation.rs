@@ -1,6 +1,8 @@
 //! The `tiered` simulation: the clients and faults of `replicated` on tiered topics, together with
-//! cold consumers, wiped replicas and a faulty object store.
+//! cold consumers, wiped replicas and a faulty object store. Half of the seeds end with a phase
+//! that checks the properties of [`bystanders`].
 
+use crate::clients::bystanders::{self, Bystanders, EVICTING};
 use crate::clients::cold_readers::read_history;
 use crate::clients::leaders::Leaders;
 use crate::clients::short_logs::ShortLog;
@@ -68,6 +70,9 @@ pub(super) fn run_on(mut run: Run, seed: u64) -> Outcome {
     let anomalies = history::check(&cluster.run.shared.history.borrow());
     assert!(anomalies.is_empty(), "seed {seed}: {} anomalies: {}", anomalies.len(), anomalies[0]);
     cluster.sweep(&complete);
+    if cluster.run.racks.is_empty() && matches!(seed % 4, 1 | 2) {
+        cluster.check_bystanders();
+    }
     let mut outcome = cluster.run.shared.outcome.borrow().clone();
     outcome.uploaded = cluster.checker.borrow().committed.len() as u64;
     outcome.simulated_ms = cluster.run.world.now().since(began) / 1_000_000;
@@ -291,6 +296,54 @@ impl Cluster {
                 && pairs.all(|(id, end)| checker.borrow().end_of(*id) > *end)
         });
         self.until_swept();
+    }
+
+    /// Fails every request for one partition's objects, while the brokers restart and two other
+    /// topics start to evict.
+    fn check_bystanders(&mut self) {
+        for (topic, settings) in bystanders::topics() {
+            self.run.create_topic((topic, 1, 3, 2), settings);
+        }
+        self.run.wait_for_admin();
+        let mut clients = self.run_to_end(Bystanders::start(Rc::clone(&self.run.shared)));
+        let idle = self.topic_ids()["idle"].to_string();
+        self.set_faults(move |request| request.key.contains(&idle).then_some(Fault::Unavailable));
+        (1..=self.run.brokers).for_each(|broker| self.run.restart_cleanly(broker));
+        self.run.wait_until_stable(Duration::from_millis(300));
+        let controllers = self.run.controllers.clone();
+        let mut clients = self.run_to_end(async move {
+            clients.open_transactions().await;
+            for topic in ["retained", "compacted"] {
+                match &controllers {
+                    Controllers::Combined(_) => clients.configure(topic, EVICTING).await,
+                    Controllers::Model(node) => {
+                        for (name, value) in EVICTING {
+                            node.controller.borrow_mut().set(topic, name, value);
+                        }
+                    }
+                }
+            }
+            // A coordinator with a wrong clock may expire a transaction.
+            _ = clients.end_transactions(2).await;
+            clients.check_local_service().await;
+            clients.check_tiering(&["tiered", "retained", "compacted"]).await;
+            clients.check_transactions().await;
+            clients.check_alarm().await;
+            clients.disconnected()
+        });
+        self.heal_store();
+        self.run_to_end(async move {
+            clients.check_recovered().await;
+            clients.check_health("tiered-storage").await;
+        });
+    }
+
+    fn run_to_end<T: 'static>(&mut self, client: impl Future<Output = T> + 'static) -> T {
+        let result = Rc::new(RefCell::new(None));
+        let into = Rc::clone(&result);
+        self.run.world.start(self.run.client, async move || _ = into.replace(Some(client.await)));
+        self.run.wait("the bystanders", |run| !run.world.is_running(run.client));
+        result.take().expect("the client has finished")
     }
 }
 
