@@ -41,8 +41,8 @@ enum Doubt {
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    /// All nodes restart cleanly.
-    None,
+    /// The last write before a crash is in the bucket, and corrupt on all nodes.
+    CorruptLastWrite,
     Crash(Doubt),
     CrashWithStoreDown(Doubt),
     FailingHead,
@@ -72,7 +72,7 @@ impl Cell {
                 cells.extend(topologies.iter().map(|topology| Self(*topology, *fault)));
             }
         };
-        add(&[Combined, ThreeNodes], &[Fault::None, Fault::Crash(NoFsync)]);
+        add(&[Combined, ThreeNodes], &[Fault::CorruptLastWrite, Fault::Crash(NoFsync)]);
         let torn = [TornSegment("unrelated"), TornSegment("retained"), TornJournal];
         for crash in [Fault::Crash, Fault::CrashWithStoreDown] {
             add(&[Standalone, Combined, ThreeNodes], &torn.map(crash));
@@ -93,7 +93,7 @@ impl Cell {
         println!("seed {seed}: {self:?}");
         let mut run = Run::new(seed, self.0);
         match self.1 {
-            Fault::None => run.restart_in_transactions(|_| ()),
+            Fault::CorruptLastWrite => run.corrupt_last_write(),
             Fault::Crash(doubt) => run.crash(doubt, false),
             Fault::CrashWithStoreDown(doubt) => run.crash(doubt, true),
             Fault::FailingHead => run.break_head(false),
@@ -246,6 +246,25 @@ impl Run {
         }
     }
 
+    /// The partition must wait for the store, because it would otherwise reuse an uploaded offset.
+    fn corrupt_last_write(&mut self) {
+        self.configure("retained", &[("segment.bytes", "1000000")]);
+        (0..2).for_each(|_| self.write("retained", LARGE_BYTES));
+        self.nodes.pass(1000);
+        let near = (&SavedFile::default(), Some(self.last_value()));
+        for node in 0..self.nodes.all.len() {
+            let (disk, last) = (self.nodes.all[node].disk.clone(), self.last_value());
+            self.nodes.world.cut_power(self.nodes.all[node].machine);
+            let file = (&disk, &*torn::segment_with(&disk, last));
+            Damage::inflict(file, case::Fault::FlippedBit, near, &mut self.nodes.random);
+        }
+        self.store.set_faults(|_| Some(fake::Fault::Unavailable));
+        (0..self.nodes.all.len()).for_each(|node| self.nodes.start(node));
+        self.write("tiered", 100);
+        self.clients(Bystanders::check_alarm);
+        self.store.clear_faults();
+    }
+
     fn break_head(&mut self, is_lost: bool) {
         let topic_id = case::topic_id(&self.nodes.all[0].disk, "idle").to_string();
         let is_head = |key: &String| key.contains(&topic_id) && key.ends_with("/head");
@@ -330,12 +349,9 @@ impl Run {
         if !is_open && is_inside {
             self.check_bystanders();
         }
-        // A clean shutdown writes a producer snapshot, from which the repair restores lost markers.
+        // A clean shutdown would write a producer snapshot, which has all outcomes.
         self.nodes.pass(300);
-        match is_open || is_inside {
-            true => self.nodes.crash(0),
-            false => self.nodes.stop(0),
-        }
+        self.nodes.crash(0);
         let (path, near) = (torn::segment_with(&disk, value), (&SavedFile::default(), Some(value)));
         let damage =
             Damage::inflict((&disk, &path), case::Fault::ZeroedBlock, near, &mut self.nodes.random);
@@ -343,8 +359,6 @@ impl Run {
         self.nodes.start(0);
         self.clients(async move |it| {
             it.records.retain(|record| !damage.has_hit(record.value));
-            // The repair may fence a producer, whose transaction must then be aborted everywhere.
-            println!("the transactions end with {:?}", it.end_transactions(ABORTING).await);
         });
     }
 }
@@ -361,6 +375,18 @@ mod tests {
     #[test]
     fn follower_with_a_full_disk_evicts_and_rejoins_the_isr() {
         Cell(Topology::ThreeNodes, Fault::FullFollower).run(435);
+    }
+
+    #[test]
+    fn corrupt_last_write_returns_from_the_bucket() {
+        Cell(Topology::Standalone, Fault::CorruptLastWrite).run(408);
+    }
+
+    #[test]
+    fn repair_leaves_ongoing_transactions_open_and_restores_lost_markers() {
+        for is_open in [true, false] {
+            Cell(Topology::Standalone, Fault::ZeroedBlock { is_inside: false, is_open }).run(439);
+        }
     }
 
     #[test]

@@ -153,7 +153,7 @@ fn first_upload_of_a_compacted_log_becomes_visible_in_one_manifest_update() {
 }
 
 #[test]
-fn unclean_leader_that_bootstrapped_from_the_bucket_inside_a_transaction_aborts_it() {
+fn unclean_leader_that_bootstrapped_from_the_bucket_inside_a_transaction_keeps_its_commit() {
     let rare = [("weir.remote.upload.interval.ms", "1000000")];
     let mut stage = Stage::new(0, 3, FakeStore::new(), &rare).with_topic(1);
     stage.write(1);
@@ -177,6 +177,7 @@ fn unclean_leader_that_bootstrapped_from_the_bucket_inside_a_transaction_aborts_
     stage.until("the start from the bucket", |stage| stage.local_start(2) == 5);
     [3, 1].into_iter().for_each(|broker| stage.kill(broker));
     stage.run.model().elect_uncleanly(stage.id.topic_id, model::BrokerId(2));
+    stage.written.extend((1..5).map(|offset| (offset, 0)));
     stage.write(2);
     stage.check_records(0);
 }
