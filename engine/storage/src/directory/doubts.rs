@@ -6,8 +6,8 @@
 //! doubt that cannot be listed applies to the whole directory.
 
 use crate::StorageError;
+use crate::directory::durable::{create_dir, sync_dir};
 use crate::directory::notes::{self, STOPPED_IN_EPOCH};
-use crate::directory::quarantine::{create_dir, sync_dir};
 use model::{TopicId, TopicPartition};
 use runtime::file::File;
 use runtime::fs;

@@ -9,6 +9,7 @@ mod catalog_fields;
 pub mod data_dir;
 pub mod data_dirs;
 pub mod doubts;
+pub(crate) mod durable;
 pub mod high_watermarks;
 pub mod log_dir;
 pub mod log_manager;

@@ -3,6 +3,7 @@
 
 use crate::StorageError;
 use crate::directory::doubts::{self, Doubt};
+use crate::directory::durable::{create_dir, sync_dir};
 use crate::log::source::{Source, write_next};
 use model::crc32c;
 use model::limits::DISK_BLOCK_BYTES;
@@ -64,16 +65,6 @@ pub(crate) async fn keep(
     };
     let copy = copied.await.map(|()| to);
     Ok(Quarantined { file, positions, copy })
-}
-
-pub(crate) async fn sync_dir(dir: &Path) -> Result<(), StorageError> {
-    fs::sync_dir(dir).await.map_err(|error| StorageError::of(dir, "sync", &error))
-}
-
-/// Durably creates a directory in an existing one.
-pub(crate) async fn create_dir(dir: &Path) -> Result<(), StorageError> {
-    fs::create_dir_all(dir).map_err(|error| StorageError::of(dir, "mkdir", &error))?;
-    sync_dir(dir.parent().expect("the directory is in a log directory")).await
 }
 
 /// Durably copies bytes to a new file. A failure leaves no file.

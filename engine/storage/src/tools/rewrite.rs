@@ -8,9 +8,10 @@
 use crate::StorageError;
 use crate::directory::data_dir::DataDir;
 use crate::directory::doubts::{self, Doubt};
+use crate::directory::durable::{create_dir, sync_dir};
 use crate::directory::log_dir::LogDir;
 use crate::directory::notes;
-use crate::directory::quarantine::{self, QUARANTINE, create_dir, sync_dir};
+use crate::directory::quarantine::{self, QUARANTINE};
 use crate::journal::frame::LogPosition;
 use crate::journal::journal::Journal;
 use crate::journal::known::{JOURNAL_FILES, journal_path};
