@@ -2,52 +2,96 @@
 //!
 //! With transaction version 2, the producer epoch identifies a transaction. Otherwise its
 //! predecessor in the partition does: a marker has the time of its decision, so the next decision in
-//! `__transaction_state` that includes the partition is the wanted one.
+//! `__transaction_state` that includes the partition is the wanted one. Without a predecessor,
+//! timestamps limit the candidates, and all of those must have the same outcome.
 
 use crate::{Offset, Producer, ProducerId, RecordBatch};
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// The value of `previous_marker_ms` for a producer's first transaction in a partition.
 const NO_MARKER: i64 = i64::MIN;
 
-/// What a partition's log shows of a transaction without a marker.
+/// What a partition's log shows of a producer's records since its last marker and the last gap.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenTransaction {
-    /// The producer of its records.
+    /// The producer of the records.
     pub producer: Producer,
     /// The timestamp of that producer's previous marker in the partition, or -1 if it is unknown.
     pub previous_marker_ms: i64,
-    /// The largest timestamp of its first batch.
-    pub first_batch_ms: i64,
+    /// The transaction was not decided before this time.
+    pub earliest_ms: i64,
+    /// The producer's earlier transactions were decided by this time.
+    pub latest_ms: i64,
+    /// The timestamp of the last batch, or -1 if the producer's timestamps are in the future.
+    pub last_batch_ms: i64,
 }
 
-/// The timestamp of each producer's last marker since the last gap in a log.
+/// How a producer's timestamps have compared with its markers. A later variant overrules an earlier.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Timestamps {
+    #[default]
+    Unknown,
+    Current,
+    Past,
+    Future,
+}
+
 #[derive(Default)]
-pub struct LastMarkers {
-    next: Offset,
-    has_gap: bool,
-    timestamps: BTreeMap<ProducerId, i64>,
+struct History {
+    /// The offset and the timestamp of the last marker.
+    marker: Option<(Offset, i64)>,
+    open: Option<(Offset, OpenTransaction)>,
+    timestamps: Timestamps,
 }
 
-impl LastMarkers {
-    /// Applies the next batch. Returns the transaction that it starts if its producer has none open.
+/// Follows the transactions of a log that may have gaps.
+#[derive(Default)]
+pub struct OpenTransactions {
+    /// The offsets since the last gap.
+    whole: Range<Offset>,
+    producers: BTreeMap<ProducerId, History>,
+}
+
+impl OpenTransactions {
+    /// Applies the next batch. Returns its transaction if it has transactional records.
     pub fn on_batch(&mut self, batch: RecordBatch<'_>) -> Option<OpenTransaction> {
-        if batch.base_offset() != self.next || batch.is_filler() {
-            *self = Self { has_gap: true, ..Self::default() };
-        }
-        self.next = batch.last_offset().plus(1);
+        let (at, ms) = (batch.base_offset(), batch.max_timestamp());
+        let gap_end = if batch.is_filler() { batch.last_offset().plus(1) } else { at };
+        let start = if gap_end == self.whole.end { self.whole.start } else { gap_end };
+        self.whole = start..batch.last_offset().plus(1);
         let producer = batch.producer().filter(|_| batch.is_transactional())?;
+        let History { marker, open, timestamps } = self.producers.entry(producer.id).or_default();
         if batch.is_control() {
-            self.timestamps.insert(producer.id, batch.max_timestamp());
+            if open.take().is_some_and(|(_, it)| (0..it.last_batch_ms).contains(&ms)) {
+                *timestamps = Timestamps::Future;
+            }
+            *marker = Some((at, ms));
             return None;
         }
-        let absent = if self.has_gap || batch.base_sequence() > 0 { -1 } else { NO_MARKER };
-        let previous_marker_ms = self.timestamps.get(&producer.id).copied().unwrap_or(absent);
-        Some(OpenTransaction {
+        let previous_marker_ms = match *marker {
+            Some((at, marker_ms)) if at >= start => marker_ms,
+            None if start == Offset::ZERO && batch.base_sequence() == 0 => NO_MARKER,
+            _ => -1,
+        };
+        let marker_ms = marker.map_or(-1, |(_, ms)| ms);
+        *timestamps = (*timestamps).max(match previous_marker_ms {
+            _ if ms < marker_ms => Timestamps::Past,
+            0.. => Timestamps::Current,
+            _ => Timestamps::Unknown,
+        });
+        let last_batch_ms = if *timestamps == Timestamps::Future { -1 } else { ms };
+        let started = OpenTransaction {
             producer,
             previous_marker_ms,
-            first_batch_ms: batch.max_timestamp(),
-        })
+            earliest_ms: last_batch_ms.max(marker_ms),
+            latest_ms: if *timestamps == Timestamps::Current { ms } else { i64::MAX },
+            last_batch_ms,
+        };
+        open.take_if(|(first, it)| *first < start || it.producer != producer);
+        let (_, open) = open.get_or_insert((at, started));
+        open.last_batch_ms = last_batch_ms;
+        Some(*open)
     }
 }
 
@@ -56,7 +100,7 @@ impl LastMarkers {
 pub struct Decision {
     /// True for a commit and false for an abort.
     pub commit: bool,
-    /// The timestamp of its markers.
+    /// The timestamp of its markers, or -1 if it is one of several with this outcome.
     pub decided_ms: i64,
 }
 
@@ -75,14 +119,44 @@ pub struct StateRecord {
 /// Decodes the key and the value of a record of `__transaction_state`.
 pub type ReadStateRecord = fn(&[u8], &[u8]) -> Option<StateRecord>;
 
+/// The decisions that the timestamps allow.
+#[derive(Default)]
+struct Candidates {
+    /// Whether the state log is whole since before the first candidate.
+    is_covered: bool,
+    /// The time of the last candidate, once a record has shown it.
+    end_ms: Option<i64>,
+    is_ambiguous: bool,
+    common: Option<Decision>,
+}
+
+impl Candidates {
+    fn add(&mut self, decision: Decision, open: &OpenTransaction) {
+        let Decision { commit, decided_ms } = decision;
+        if (open.earliest_ms..=self.end_ms.unwrap_or(i64::MAX)).contains(&decided_ms) {
+            self.is_ambiguous |= !self.is_covered;
+            self.is_ambiguous |= self.common.is_some_and(|it| it.commit != commit);
+            self.common =
+                Some(self.common.map_or(decision, |it| Decision { decided_ms: -1, ..it }));
+            self.end_ms = self.end_ms.or((decided_ms > open.latest_ms).then_some(decided_ms));
+        }
+    }
+}
+
 /// The search for one transaction in the records of `__transaction_state`.
 pub struct DecisionSearch {
     open: OpenTransaction,
     partition: (String, i32),
+    progress: Progress,
+}
+
+#[derive(Default)]
+struct Progress {
     /// The number of decisions that may be the predecessor.
     predecessors: u32,
     is_after_predecessor: bool,
     found: Option<Decision>,
+    candidates: Candidates,
     /// Whether the producer's last record awaits a marker in the partition, in the same epoch.
     is_pending: bool,
     /// Whether the found transaction has completed.
@@ -93,16 +167,7 @@ impl DecisionSearch {
     /// Starts the search for a transaction in the partition with this topic name and index.
     #[must_use]
     pub fn new(open: OpenTransaction, partition: (String, i32)) -> Self {
-        let (is_after_predecessor, is_pending, is_complete) = (false, false, false);
-        Self {
-            open,
-            partition,
-            predecessors: 0,
-            is_after_predecessor,
-            found: None,
-            is_pending,
-            is_complete,
-        }
+        Self { open, partition, progress: Progress::default() }
     }
 
     /// Gives the searches the next batch of a state log, or `None` in place of corrupt ones.
@@ -110,43 +175,66 @@ impl DecisionSearch {
         let mut scratch = Vec::new();
         let batch = batch.filter(|batch| !batch.is_filler());
         let Some(records) = batch.and_then(|batch| batch.records(&mut scratch).ok()) else {
-            return all.iter_mut().for_each(|search| search.is_after_predecessor = false);
+            for Self { progress: search, .. } in all {
+                search.is_after_predecessor = false;
+                search.candidates.is_covered &= search.candidates.end_ms.is_some();
+            }
+            return;
         };
         for record in records.map_while(Result::ok).filter_map(|it| read(it.key?, it.value?)) {
-            let own = all.iter_mut().filter(|it| it.open.producer.id == record.producer.id);
-            own.for_each(|search| search.on_record(&record));
+            all.iter_mut().for_each(|search| search.on_record(&record));
         }
     }
 
-    fn on_record(&mut self, record: &StateRecord) {
-        let bumps = i32::from(record.producer.epoch) - i32::from(self.open.producer.epoch);
+    /// Applies the next record of a state log.
+    pub fn on_record(&mut self, record: &StateRecord) {
+        let (open, search) = (&self.open, &mut self.progress);
+        if record.producer.id != open.producer.id {
+            return;
+        }
+        let bumps = i32::from(record.producer.epoch) - i32::from(open.producer.epoch);
         let (is_included, is_idle) =
             (record.partitions.contains(&self.partition), record.partitions.is_empty());
-        self.is_pending = is_included && bumps == 0;
+        let starts_epoch = is_idle && bumps == 0 && record.decision.is_none();
         let is_predecessor = match record.decision {
-            Some(decision) => is_included && decision.decided_ms == self.open.previous_marker_ms,
-            None => is_idle && bumps == 0 && self.open.previous_marker_ms == NO_MARKER,
+            Some(decision) => is_included && decision.decided_ms == open.previous_marker_ms,
+            None => starts_epoch && open.previous_marker_ms == NO_MARKER,
         };
+        // In version 1, only an abort that fences the producer bumps the epoch.
+        let in_epoch =
+            |it: &Decision| !record.bumps_epoch && (bumps == 0 || bumps == 1 && !it.commit);
         if record.decision.is_some() && record.bumps_epoch && bumps == 1 {
-            self.found = self.found.or(record.decision);
+            search.found = search.found.or(record.decision);
         } else if is_predecessor {
-            self.predecessors += u32::from(is_included);
-            self.is_after_predecessor = self.predecessors <= 1;
-        } else if is_included && record.decision.is_some() {
-            let is_next = std::mem::take(&mut self.is_after_predecessor) && matches!(bumps, 0 | 1);
-            self.found = self.found.or(record.decision.filter(|_| is_next));
+            search.predecessors += u32::from(is_included);
+            search.is_after_predecessor = search.predecessors <= 1;
+            search.candidates.is_ambiguous |= search.predecessors > 1;
+        } else if let Some(decision) = record.decision.filter(|it| is_included && in_epoch(it)) {
+            let is_next = std::mem::take(&mut search.is_after_predecessor);
+            search.found = search.found.or(is_next.then_some(decision));
+            search.candidates.add(decision, open);
         }
-        self.is_complete |= self.found.is_some() && is_idle;
+        let is_earlier = record.decision.is_some_and(|it| it.decided_ms < open.earliest_ms);
+        search.candidates.is_covered |= starts_epoch || is_earlier;
+        if bumps > 0 {
+            (search.is_after_predecessor, search.candidates.end_ms) = (false, Some(i64::MIN));
+        }
+        search.is_pending = is_included && bumps == 0;
+        search.is_complete |= search.found.is_some() && is_idle;
     }
 
-    /// The decision, if the records prove it. Unless the partition shows that the transaction
-    /// `has_ended`, the coordinator must also have completed it, and so sends no further marker.
+    /// The decision, if the records show it. Unless the partition shows that the transaction
+    /// `has_ended`, it must not be one for which the coordinator has yet to send a marker.
     #[must_use]
     pub fn decision(&self, has_ended: bool) -> Option<Decision> {
+        let Progress { found, candidates, is_pending, is_complete, .. } = &self.progress;
+        let Some(found) = *found else {
+            let has_all = candidates.is_covered && (candidates.end_ms.is_some() || !is_pending);
+            return candidates.common.filter(|_| has_all && !candidates.is_ambiguous);
+        };
         // A whole transaction can be missing from the partition, as after its topic was created
         // again. Its decision must not end the producer's current one.
-        let may_be_earlier =
-            |it: &Decision| self.is_pending && it.decided_ms < self.open.first_batch_ms;
-        self.found.filter(|it| has_ended || self.is_complete && !may_be_earlier(it))
+        let may_be_earlier = *is_pending && found.decided_ms < self.open.last_batch_ms;
+        (has_ended || *is_complete && !may_be_earlier).then_some(found)
     }
 }

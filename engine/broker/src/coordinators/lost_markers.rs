@@ -12,7 +12,7 @@ use crate::partitions::log_walk::walk_while;
 use crate::shard::shard::Shard;
 use config::logging::warning;
 use metadata::topic_settings::TRANSACTIONS_TOPIC;
-use model::decision::LastMarkers;
+use model::decision::OpenTransactions;
 use model::{Marker, Offset, TopicPartition};
 use runtime::timer;
 use std::cell::{Cell, RefCell};
@@ -24,7 +24,7 @@ use wire::messages::{
 };
 
 const RETRY: Duration = Duration::from_millis(200);
-/// The leader looks for a producer's previous marker in this number of offsets.
+/// The leader looks for a producer's previous marker in this number of offsets before its last batch.
 const SEARCHED_OFFSETS: i64 = 100_000;
 
 struct Doubt {
@@ -67,7 +67,9 @@ pub(super) async fn restore(shard: Rc<Shard>) {
 async fn describe(shard: Rc<Shard>, id: TopicPartition) -> Option<Vec<Doubt>> {
     let (hosted, topic) =
         (shard.hosted(id)?, shard.image().by_id.get(&id.topic_id)?.name.to_string());
-    let mut requests = BTreeMap::from_iter(hosted.producers.borrow().iter().filter_map(|one| {
+    let last_batches = BTreeMap::from_iter(hosted.producers.borrow().last_batches());
+    let mut doubts = BTreeMap::from_iter(hosted.producers.borrow().iter().filter_map(|one| {
+        let first = hosted.producers.doubted_from(one.producer.id)?;
         let request = DoubtedTransaction {
             topic: topic.clone(),
             partition_index: id.partition.0,
@@ -75,33 +77,32 @@ async fn describe(shard: Rc<Shard>, id: TopicPartition) -> Option<Vec<Doubt>> {
             producer_epoch: one.producer.epoch,
             ..Default::default()
         };
-        Some((hosted.producers.doubted_from(one.producer.id)?, request))
+        let last = last_batches.get(&one.producer.id).map_or(first, |last| first.max(*last));
+        Some((last, Doubt { id, first, request, outcome: None }))
     }));
     hosted.until_written().await.ok()?;
-    let (mut markers, next) = (LastMarkers::default(), Cell::new(hosted.log.log_start()));
-    for first in Vec::from_iter(requests.keys().copied()) {
+    let (mut transactions, next) = (OpenTransactions::default(), Cell::new(hosted.log.log_start()));
+    for last in Vec::from_iter(doubts.keys().copied()) {
         let (from, end) =
-            (next.get().max(first.plus(-SEARCHED_OFFSETS)), hosted.leader.borrow().written());
-        let continues = || next.get() <= first && !hosted.is_closing();
+            (next.get().max(last.plus(-SEARCHED_OFFSETS)), hosted.leader.borrow().written());
+        let continues = || next.get() <= last && !hosted.is_closing();
         let read = walk_while(&hosted.log, from, end, continues, |batch| {
             next.set(batch.last_offset().plus(1));
-            if let Some((open, request)) =
-                markers.on_batch(batch).zip(requests.get_mut(&batch.base_offset()))
+            let doubt =
+                doubts.range_mut(batch.base_offset()..).next().filter(|it| *it.0 < next.get());
+            if let Some((open, (_, Doubt { request, .. }))) =
+                transactions.on_batch(batch).zip(doubt)
             {
                 request.previous_marker_ms = open.previous_marker_ms;
-                request.first_batch_ms = open.first_batch_ms;
+                (request.earliest_ms, request.last_batch_ms) =
+                    (open.earliest_ms, open.last_batch_ms);
             }
             Ok(())
         });
-        // After a read error, the coordinator decides without the previous marker.
+        // After a read error, the coordinator decides without the timestamps.
         let _ = read.await;
     }
-    Some(
-        requests
-            .into_iter()
-            .map(|(first, request)| Doubt { id, first, request, outcome: None })
-            .collect(),
-    )
+    Some(doubts.into_values().collect())
 }
 
 /// Sends the request to every coordinator, because a partition does not know transactional IDs.

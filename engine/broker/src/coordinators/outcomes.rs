@@ -59,9 +59,14 @@ async fn find_in(
     own.first()?;
     let partition_of = |one: &DoubtedTransaction| (one.topic.clone(), one.partition_index);
     let mut searches = Vec::from_iter(own.iter().map(|(_, one)| {
-        let DoubtedTransaction { previous_marker_ms, first_batch_ms, .. } = **one;
-        let open =
-            OpenTransaction { producer: producer_of(one), previous_marker_ms, first_batch_ms };
+        let open = OpenTransaction {
+            producer: producer_of(one),
+            previous_marker_ms: one.previous_marker_ms,
+            earliest_ms: one.earliest_ms,
+            // Most doubted transactions are ongoing, and an old timestamp must not end one.
+            latest_ms: i64::MAX,
+            last_batch_ms: one.last_batch_ms,
+        };
         DecisionSearch::new(open, partition_of(one))
     }));
     // The search must see every record that the coordinator's state reflects.
@@ -94,7 +99,8 @@ async fn find_in(
                     ABORT
                 }
             };
-            let decided_ms = found.map_or(now.unix_ms, |decision| decision.decided_ms);
+            let decided_ms =
+                found.map(|it| it.decided_ms).filter(|ms| *ms >= 0).unwrap_or(now.unix_ms);
             Some(TransactionOutcome { index, outcome, decided_ms })
         });
         outcomes.collect()

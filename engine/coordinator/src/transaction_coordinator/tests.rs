@@ -450,7 +450,9 @@ fn search_finds_each_decision_and_never_that_of_another_transaction() {
             let open = OpenTransaction {
                 producer,
                 previous_marker_ms,
-                first_batch_ms: harness.now.unix_ms,
+                earliest_ms: harness.now.unix_ms,
+                latest_ms: i64::MAX,
+                last_batch_ms: harness.now.unix_ms,
             };
             match kind {
                 2 => harness.coordinator.on_time(Now { ms: 60_000, ..harness.now }, || None),
@@ -470,9 +472,22 @@ fn search_finds_each_decision_and_never_that_of_another_transaction() {
         let (log, (last, _)) = (&harness.log, all[all.len() - 1]);
         let in_new_topic = OpenTransaction { previous_marker_ms: i64::MIN, ..last };
         assert_eq!(search(in_new_topic, log.iter().map(Some)), None);
+        // A truncation can remove all transactions of the earlier epochs but the first.
+        for pair in all[1..].windows(2).filter(|it| it[0].0.producer != it[1].0.producer) {
+            let open =
+                OpenTransaction { previous_marker_ms: all[1].0.previous_marker_ms, ..pair[1].0 };
+            assert_eq!(search(open, log.iter().map(Some)), pair[1].1, "{version:?} {history}");
+        }
         for (open, outcome) in all {
-            assert_eq!(search(open, log.iter().map(Some)), outcome, "{version:?} {history}");
-            for lost in 0..log.len() {
+            let timed =
+                OpenTransaction { previous_marker_ms: -1, latest_ms: open.earliest_ms - 1, ..open };
+            let untimed = OpenTransaction { previous_marker_ms: -1, earliest_ms: -1, ..open };
+            for open in [open, timed] {
+                assert_eq!(search(open, log.iter().map(Some)), outcome, "{version:?} {history}");
+            }
+            for (lost, open) in
+                (0..log.len()).flat_map(|at| [open, timed, untimed].map(|it| (at, it)))
+            {
                 let corrupt = log.iter().enumerate().map(|(at, it)| (at != lost).then_some(it));
                 for found in [search(open, log[lost..].iter().map(Some)), search(open, corrupt)] {
                     assert!(found.is_none() || found == outcome, "{version:?} {history} {lost}");

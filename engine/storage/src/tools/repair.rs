@@ -154,7 +154,7 @@ impl Repair<'_> {
         Ok(found)
     }
 
-    /// Looks up the transactions of unknown outcome in the local replicas of `__transaction_state`,
+    /// Looks up the transactions that a gap interrupts in the local replicas of `__transaction_state`,
     /// and plans the repair of their partitions again.
     async fn find_decisions(
         &self,
@@ -166,8 +166,9 @@ impl Repair<'_> {
         };
         let plans = || dirs.iter().flat_map(|dir| dir.plans.iter().map(move |one| (dir, one)));
         let mut searches = Vec::from_iter(plans().flat_map(|(_, (id, plan))| {
-            let unknown = plan.transactions.unknown.iter();
-            unknown.map(|one| DecisionSearch::new(one.open, (topic_of(id).into(), id.partition.0)))
+            let fragments = plan.transactions.fragments.iter();
+            fragments
+                .map(|one| DecisionSearch::new(one.open, (topic_of(id).into(), id.partition.0)))
         }));
         for (dir, (id, plan)) in plans() {
             if !searches.is_empty() && topic_of(id) == "__transaction_state" {
@@ -178,7 +179,7 @@ impl Repair<'_> {
         }
         for dir in dirs {
             for (id, mut plan) in std::mem::take(&mut dir.plans) {
-                let own = Vec::from_iter(searches.drain(..plan.transactions.unknown.len()));
+                let own = Vec::from_iter(searches.drain(..plan.transactions.fragments.len()));
                 if !own.is_empty() {
                     let decided = plan.transactions.decided(&own);
                     plan =
@@ -406,9 +407,12 @@ impl Repair<'_> {
                 "  the partition is tiered; after the repair, the bucket supplies the records that it has"
             );
         }
-        for offsets in &plan.transactions.guessed {
-            let text = offsets_text(offsets);
-            say!(self, "  the outcome of a transaction within {text} is lost; --execute aborts it");
+        for (offsets, is_aborted) in &plan.transactions.undecided {
+            let what = match is_aborted {
+                true => "is lost; --execute aborts it",
+                false => "is not known; its producer's next marker will end it",
+            };
+            say!(self, "  the outcome of a transaction within {} {what}", offsets_text(offsets));
         }
         if let Some((.., intact)) = plan.truncation_point() {
             let known = plan.notes.durable();

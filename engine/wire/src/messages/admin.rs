@@ -437,7 +437,8 @@ message! {
         producer_id: i64 = -1, _,
         producer_epoch: i16 = -1, _,
         previous_marker_ms: i64 = -1, _,
-        first_batch_ms: i64 = -1, _,
+        earliest_ms: i64 = -1, _,
+        last_batch_ms: i64 = -1, _,
         may_fence: bool = false, _,
     }
 }

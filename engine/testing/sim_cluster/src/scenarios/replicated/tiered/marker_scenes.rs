@@ -131,11 +131,22 @@ fn unclean_leader_leaves_an_ongoing_transaction_to_its_producer() {
 }
 
 #[test]
-fn producer_is_fenced_before_a_transaction_with_a_lost_decision_is_aborted() {
+fn unclean_leader_restores_a_commit_whose_previous_marker_is_deleted() {
     let mut scene = Scene::new(false);
     scene.transact(true);
+    scene.send(true);
+    scene.stage.delete_below(2);
+    scene.elect_uncleanly(Some(true));
+    scene.stage.check_records(2);
+    scene.transact(true);
+}
+
+#[test]
+fn producer_is_fenced_before_a_transaction_with_a_lost_decision_is_aborted() {
+    let mut scene = Scene::new(false);
+    scene.transact(false);
     scene.send(false);
-    // Only the previous marker identifies a transaction of version 1.
+    // Without the previous marker, the record's timestamp of 0 fits both decisions.
     scene.stage.delete_below(2);
     scene.elect_uncleanly(Some(true));
     scene.stage.write(1);
