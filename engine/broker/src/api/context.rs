@@ -323,21 +323,25 @@ impl<'a> Partitions<'a> {
         faults
     }
 
-    /// Names the partitions whose tiering has stalled, with the reason of the first.
-    pub(crate) async fn tiering_stalls(self) -> Option<String> {
+    /// Names the partitions whose clients wait for the store, and then what else stops tiering.
+    pub(crate) async fn tiering_stalls(self) -> String {
         const NAMES_MAX: usize = 10;
         let mut stalls = Vec::new();
         for to in self.0.node.represented_shards(self.0.id()).filter(|_| self.0.node.tiers()) {
             stalls.extend(self.0.call(to, async |owner| owner.tiering_stalls()).await);
         }
         stalls.sort();
-        let ((first, why), others) = stalls.split_first()?;
-        let names =
-            Vec::from_iter(others.iter().take(NAMES_MAX).map(|(name, _)| &**name)).join(", ");
-        Some(match others.len() {
-            0 => format!("partition {first}: {why}"),
-            count => format!("partition {first} and {count} more ({names}): {why}"),
-        })
+        let describe = |is_offline: bool| {
+            let mut some = stalls.iter().filter(|it| it.is_offline == is_offline);
+            let (first, why) = some.next().map(|it| (&it.name, &it.why))?;
+            let names = Vec::from_iter(some.clone().take(NAMES_MAX).map(|it| &*it.name)).join(", ");
+            Some(match some.count() {
+                0 => format!("partition {first}: {why}"),
+                count => format!("partition {first} and {count} more ({names}): {why}"),
+            })
+        };
+        let others = self.0.node.remote.pause_reason().or_else(|| describe(false));
+        Vec::from_iter(describe(true).into_iter().chain(others)).join("; ")
     }
 
     /// Queues a move of the local replica to the log directory with the index `dir`. See

@@ -12,6 +12,15 @@ use std::time::Duration;
 use storage::directory::log_manager::Opened;
 use storage::{Recovered, StorageError};
 
+/// A replica that the health check names.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct StalledReplica {
+    pub(crate) name: String,
+    pub(crate) why: String,
+    /// Whether clients wait too.
+    pub(crate) is_offline: bool,
+}
+
 impl Shard {
     /// Whether this broker tiers the partition's topic.
     pub(crate) fn is_tiered(&self, id: TopicPartition) -> bool {
@@ -64,8 +73,8 @@ impl Shard {
             && self.is_spare_replica(hosted.id, epoch)
     }
 
-    /// The name of each replica that waits for the bucket or cannot tier, with the reason.
-    pub(crate) fn tiering_stalls(&self) -> Vec<(String, String)> {
+    /// The replicas that wait for the bucket or cannot tier.
+    pub(crate) fn tiering_stalls(&self) -> Vec<StalledReplica> {
         let (image, mut stalls) = (self.image(), Vec::new());
         let timeout = Duration::from_millis(self.node.config.transactions.timeout_ms_max as u64);
         let reason = |hosted: &HostedPartition| {
@@ -75,18 +84,21 @@ impl Shard {
                 status.stall? == Stall::Transaction && clock::now() > status.due_since? + timeout;
             let topic = image.by_id.get(&hosted.id.topic_id)?;
             let placed = topic.placed(hosted.id.partition.0)?;
-            if placed.leader == self.node.id() && hosted.must_reconcile(topic, placed) {
-                let error = failure.as_deref().unwrap_or("the store has not responded");
-                return Some(format!(
-                    "the leader may lack uploaded records, and serves no client until it has read the bucket: {error}"
-                ));
-            }
-            let remedy = "a transaction hangs; see `weir transaction producers TOPIC --open`";
-            failure.or(hangs.then(|| remedy.to_owned()))
+            let is_offline =
+                placed.leader == self.node.id() && hosted.must_reconcile(topic, placed);
+            let why = match failure {
+                _ if is_offline => format!(
+                    "the leader may lack uploaded records, and serves no client until it has read the bucket{}",
+                    failure.map(|error| format!(": {error}")).unwrap_or_default()
+                ),
+                None if hangs => {
+                    "a transaction hangs; see `weir transaction producers TOPIC --open`".into()
+                }
+                failure => failure?,
+            };
+            Some(StalledReplica { name: hosted.name.to_string(), why, is_offline })
         };
-        self.visit_hosted(|hosted| {
-            stalls.extend(reason(hosted).map(|why| (hosted.name.to_string(), why)))
-        });
+        self.visit_hosted(|hosted| stalls.extend(reason(hosted)));
         stalls
     }
 

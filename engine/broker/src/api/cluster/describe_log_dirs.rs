@@ -107,8 +107,7 @@ async fn add_health(
     response: &mut DescribeLogDirsResponse,
 ) {
     response.has_store = held.node().tiers();
-    response.tiering_pause =
-        held.node().remote.pause_reason().or(held.tiering_stalls().await).unwrap_or_default();
+    response.tiering_pause = held.tiering_stalls().await;
     let scrubbed = held.node().scrub.state();
     if let Some((state, interval)) = scrubbed.as_ref().zip(held.node().config.scrub_interval) {
         response.scrub_age_ms = scrub_status::age_ms(state);
