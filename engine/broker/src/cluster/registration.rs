@@ -283,9 +283,8 @@ async fn try_to_register(
         doubts_broker_epoch: if doubts.is_empty() { -1 } else { previous_epoch },
         doubts: doubts.to_vec(),
     };
-    let mut connection = controllers::open(shard).await?;
+    let (mut connection, id) = (controllers::open(shard).await?, node.id());
     let response: BrokerRegistrationResponse = connection.request(&request).await?;
-    let id = node.id();
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(Ok(response.broker_epoch)),
         ErrorCode::DuplicateBrokerRegistration => {
