@@ -8,6 +8,7 @@ use model::{Offset, RecordBatch};
 use remote_storage::builder::header_crc;
 use remote_storage::failure::{Failure, unless_lost};
 use remote_storage::{Chunk, Entry, Head};
+use storage::StorageError;
 
 /// Checks that the records in the bucket, as `head` (the partition's manifest) lists them, end
 /// within the local log, and with the batch that the log has there. A manifest whose records are
@@ -93,7 +94,11 @@ async fn has_last_batch(
         return Ok(epoch_order.is_eq());
     }
     let mut pieces = Vec::new();
-    log.read_disk(last, 1, log.log_end(), &mut pieces).await?;
+    match log.read_disk(last, 1, log.log_end(), &mut pieces).await {
+        // A leader must not wait for the repair of one batch.
+        Err(StorageError::Corrupt { .. }) => return Ok(epoch_order.is_eq()),
+        read => _ = read?,
+    }
     let bytes = pieces.iter().map(|piece| &piece[..]).collect::<Vec<_>>().concat();
     let Ok((local, _)) = RecordBatch::split_first(&bytes) else { return Ok(false) };
     let is_same = epoch_order.is_eq() && header_crc(local) == head.last_header_crc;

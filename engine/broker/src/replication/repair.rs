@@ -47,6 +47,7 @@ pub(crate) async fn run(shard: Rc<Shard>) {
         // A replica that was truncated during its repair may no longer be corrupt, but can still
         // have incomplete producer state.
         ids.extend(known.keys());
+        ids.extend(shard.membership.awaiting_repair.take());
         let needs_repair = |hosted: Rc<HostedPartition>| {
             hosted.log.is_corrupt() || hosted.awaits_repair() || hosted.needs_resync.get()
         };

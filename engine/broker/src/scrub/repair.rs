@@ -20,6 +20,8 @@ const BYTES_MAX: usize = 32 * 1024 * 1024;
 /// shows the result. It runs on the shard that owns the partition.
 pub(super) async fn attempt(shard: &Rc<Shard>, id: TopicPartition, corruption: &Corruption) {
     let Some(hosted) = shard.replica(id) else { return };
+    // The mark may be gone before `replication::repair` sees it, and only that task ends the wait.
+    shard.membership.awaiting_repair.borrow_mut().extend(hosted.awaits_repair().then_some(id));
     let is_own_mark = hosted.log.mark_for_repair(corruption);
     if shard.is_tiered(id) {
         match from_bucket(shard, &hosted).await {

@@ -42,6 +42,8 @@ pub(crate) struct Membership {
     pub(crate) watched: RefCell<BTreeSet<TopicPartition>>,
     /// The replicas that were deleted for a resync, and whose recreation must be retried.
     pub(crate) pending_recreation: RefCell<BTreeSet<TopicPartition>>,
+    /// The replicas that the repair task must visit, even if their logs are no longer corrupt.
+    pub(crate) awaiting_repair: RefCell<BTreeSet<TopicPartition>>,
     /// For a corrupt replica, the leader and the offset at which the check of its log last failed.
     pub(crate) unreadable_on_leader: RefCell<BTreeMap<TopicPartition, (BrokerId, Offset)>>,
     /// Set when a replica goes offline, steps down or changes `needs_resync`, or when a disk fills

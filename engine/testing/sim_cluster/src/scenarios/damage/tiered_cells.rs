@@ -13,7 +13,10 @@ use runtime::simulated::{Disk, SavedFile};
 use runtime::socket::Listener;
 use std::ops::Range;
 use std::rc::Rc;
-use wire::messages::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig};
+use wire::messages::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, DescribeLogDirsRequest,
+    DescribeLogDirsResponse,
+};
 
 /// The seeds of these cells, which recur with the period `SEEDS.end`.
 const SEEDS: Range<u64> = 408..440;
@@ -41,8 +44,11 @@ enum Doubt {
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    /// The last write before a crash is in the bucket, and corrupt on all nodes.
-    CorruptLastWrite,
+    /// The last write before a crash is in the bucket, and corrupt on all nodes. It looks like a torn
+    /// write until the journal has recorded its fsync.
+    CorruptLastWrite {
+        looks_torn: bool,
+    },
     Crash(Doubt),
     CrashWithStoreDown(Doubt),
     FailingHead,
@@ -72,7 +78,13 @@ impl Cell {
                 cells.extend(topologies.iter().map(|topology| Self(*topology, *fault)));
             }
         };
-        add(&[Combined, ThreeNodes], &[Fault::CorruptLastWrite, Fault::Crash(NoFsync)]);
+        add(
+            &[Combined, ThreeNodes],
+            &[
+                Fault::CorruptLastWrite { looks_torn: seed / SEEDS.end % 2 == 1 },
+                Fault::Crash(NoFsync),
+            ],
+        );
         let torn = [TornSegment("unrelated"), TornSegment("retained"), TornJournal];
         for crash in [Fault::Crash, Fault::CrashWithStoreDown] {
             add(&[Standalone, Combined, ThreeNodes], &torn.map(crash));
@@ -93,7 +105,7 @@ impl Cell {
         println!("seed {seed}: {self:?}");
         let mut run = Run::new(seed, self.0);
         match self.1 {
-            Fault::CorruptLastWrite => run.corrupt_last_write(),
+            Fault::CorruptLastWrite { looks_torn } => run.corrupt_last_write(looks_torn),
             Fault::Crash(doubt) => run.crash(doubt, false),
             Fault::CrashWithStoreDown(doubt) => run.crash(doubt, true),
             Fault::FailingHead => run.break_head(false),
@@ -247,14 +259,23 @@ impl Run {
     }
 
     /// The partition must wait for the store, because it would otherwise reuse an uploaded offset.
-    fn corrupt_last_write(&mut self) {
+    fn corrupt_last_write(&mut self, looks_torn: bool) {
         self.configure("retained", &[("segment.bytes", "1000000")]);
-        (0..2).for_each(|_| self.write("retained", LARGE_BYTES));
+        self.write("retained", LARGE_BYTES);
         self.nodes.pass(1000);
-        let near = (&SavedFile::default(), Some(self.last_value()));
-        for node in 0..self.nodes.all.len() {
-            let (disk, last) = (self.nodes.all[node].disk.clone(), self.last_value());
+        let journals = Vec::from_iter(self.nodes.all.iter().map(|node| &node.disk).map(|disk| {
+            let paths = disk.files().into_iter().map(|(path, _)| path);
+            let paths = paths.filter(|path| looks_torn && path.starts_with("/a/journal"));
+            Vec::from_iter(paths.map(|path| (disk.copy_of(&path), path)))
+        }));
+        self.write("retained", LARGE_BYTES);
+        self.nodes.pass(1000);
+        let last = self.last_value();
+        let near = (&SavedFile::default(), Some(last));
+        for (node, journal) in journals.iter().enumerate() {
+            let disk = self.nodes.all[node].disk.clone();
             self.nodes.world.cut_power(self.nodes.all[node].machine);
+            journal.iter().for_each(|(saved, path)| disk.restore(path, saved));
             let file = (&disk, &*torn::segment_with(&disk, last));
             Damage::inflict(file, case::Fault::FlippedBit, near, &mut self.nodes.random);
         }
@@ -262,6 +283,15 @@ impl Run {
         (0..self.nodes.all.len()).for_each(|node| self.nodes.start(node));
         self.write("tiered", 100);
         self.clients(Bystanders::check_alarm);
+        self.nodes.pass(1000);
+        if looks_torn && self.nodes.all.len() == 1 {
+            let request = DescribeLogDirsRequest { topics: None, with_health: true };
+            let DescribeLogDirsResponse { tiering_pause: why, .. } = self
+                .nodes
+                .client(async move |leaders| leaders.any().request(&request, 4).await)
+                .expect("the broker responds");
+            assert!(why.starts_with("partition retained-0: the leader may lack"), "{why}");
+        }
         self.store.clear_faults();
     }
 
@@ -379,7 +409,9 @@ mod tests {
 
     #[test]
     fn corrupt_last_write_returns_from_the_bucket() {
-        Cell(Topology::Standalone, Fault::CorruptLastWrite).run(408);
+        for looks_torn in [true, false] {
+            Cell(Topology::Combined, Fault::CorruptLastWrite { looks_torn }).run(408);
+        }
     }
 
     #[test]
