@@ -127,9 +127,17 @@ pub(crate) fn read_cached(
             break;
         }
     }
+    Ok(distinct(aborted))
+}
+
+/// Lists each transaction once, because librdkafka applies a second entry to the producer's later
+/// transactions. After the loss of a producer snapshot, two footers can differ in the first offset.
+fn distinct(mut aborted: Vec<Aborted>) -> Vec<Aborted> {
+    aborted.sort_by_key(|one| (one.last, one.producer, one.first));
+    aborted.dedup_by_key(|one| (one.last, one.producer));
     aborted.sort_by_key(|one| (one.first, one.producer));
     aborted.dedup_by_key(|one| (one.first, one.producer));
-    Ok(aborted)
+    aborted
 }
 
 fn request(shard: &Shard, id: TopicPartition, offset: Offset) -> Result<(), ErrorCode> {
@@ -427,4 +435,17 @@ async fn trim_cache(shard: Rc<Shard>) {
         timer::sleep(TRIM_INTERVAL).await;
     }
     shard.remote.trims_cache.set(false);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn aborted_transaction_of_several_footers_is_listed_once() {
+        let producer = model::ProducerId(1);
+        let span = |(first, last)| Aborted { producer, first: Offset(first), last: Offset(last) };
+        let listed = [(0, 4), (0, 4), (3, 4), (5, 6)].map(span);
+        assert_eq!(distinct(listed.into()), [(0, 4), (5, 6)].map(span));
+    }
 }
