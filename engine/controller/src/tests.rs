@@ -556,6 +556,18 @@ fn a_partition_without_a_leader_gets_one_when_unclean_elections_are_allowed() {
 }
 
 #[test]
+fn replica_outside_the_isr_is_not_elected_in_a_cluster_without_elr() {
+    let (mut all, feature) = (Cluster::new(3), metadata::features::ELIGIBLE_LEADERS.to_owned());
+    let update =
+        FeatureUpdate { feature, max_version_level: 0, upgrade_type: 2, ..Default::default() };
+    let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+    assert_eq!(all.0.update_features(&request, &[1]).error_code, 0);
+    assert_eq!(all.propose(&[1]), Ok(()));
+    all.time_out(&[1]);
+    assert_eq!(all.leadership(), (-1, vec![1], vec![]));
+}
+
+#[test]
 fn large_broker_config_records_stay_decodable() {
     let mut all = Cluster::new(3);
     for (config_operation, word) in [(0, "delete"), (2, "compact")] {

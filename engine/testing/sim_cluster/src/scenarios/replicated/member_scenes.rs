@@ -680,9 +680,10 @@ fn consumer_without_leader_epoch_leaves_a_follower_outside_the_isr() {
 const NO_ELR: &str = TOPICS[1].0;
 
 /// Leaves broker 1 as the last ISR member of a partition while its replica is reported as lost, and
-/// restarts the brokers. Returns the partition's leader.
+/// restarts the first `brokers`. Returns the partition's leader.
 fn leader_after_last_replica_was_lost(
     mut run: Run,
+    brokers: i32,
     change: impl FnOnce(&Disk),
 ) -> Option<BrokerId> {
     for broker in [1, 2] {
@@ -697,15 +698,19 @@ fn leader_after_last_replica_was_lost(
     run.model().assign(&AssignReplicasToDirsRequest { broker_id: 1, broker_epoch, directories });
     run.world.run_for(Duration::from_secs(2));
     change(&run.members[0].disk);
-    (1..=3).for_each(|broker| run.start(broker));
+    (1..=brokers).for_each(|broker| run.start(broker));
     run.world.run_for(Duration::from_secs(15));
-    assert!(run.all_brokers_active());
+    assert_eq!(run.all_brokers_active(), brokers == 3);
     run.model().leader_of(NO_ELR, 0).filter(|leader| leader.0 >= 0)
 }
 
 #[test]
 fn lost_replica_of_an_empty_partition_leads_again() {
-    assert_eq!(leader_after_last_replica_was_lost(calm(), |_| ()), Some(BrokerId(1)));
+    assert_eq!(leader_after_last_replica_was_lost(calm(), 3, |_| ()), Some(BrokerId(1)));
+    // With ELR, its place in the ISR proves that its disk was not replaced.
+    let run = calm();
+    run.model().set_feature(metadata::features::ELIGIBLE_LEADERS, 1);
+    assert_eq!(leader_after_last_replica_was_lost(run, 1, |_| ()), Some(BrokerId(1)));
 }
 
 #[test]
@@ -714,7 +719,10 @@ fn lost_replica_on_a_new_disk_does_not_lead_replicas_with_records() {
     run.run_client(async |mut leaders| {
         leaders.produce(NO_ELR, 0, -1, &one_record(7)).await.unwrap()
     });
-    assert_eq!(leader_after_last_replica_was_lost(run, |disk| disk.lose(Path::new("/data"))), None);
+    assert_eq!(
+        leader_after_last_replica_was_lost(run, 3, |disk| disk.lose(Path::new("/data"))),
+        None
+    );
 }
 
 #[test]
