@@ -12,6 +12,9 @@ use std::ops::Range;
 /// The value of `previous_marker_ms` for a producer's first transaction in a partition.
 const NO_MARKER: i64 = i64::MIN;
 
+/// A record that is this much older than its transaction has an event time.
+const SEND_DELAY_MS_MAX: i64 = 1000;
+
 /// What a partition's log shows of a producer's records since its last marker and the last gap.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenTransaction {
@@ -21,7 +24,8 @@ pub struct OpenTransaction {
     pub previous_marker_ms: i64,
     /// The transaction was not decided before this time.
     pub earliest_ms: i64,
-    /// The producer's earlier transactions were decided by this time.
+    /// The producer's earlier transactions were decided by this time. Unless the log contradicts it,
+    /// that assumes that a record has the time of its sending.
     pub latest_ms: i64,
     /// The timestamp of the last batch, or -1 if the producer's timestamps are in the future.
     pub last_batch_ms: i64,
@@ -31,7 +35,6 @@ pub struct OpenTransaction {
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Timestamps {
     #[default]
-    Unknown,
     Current,
     Past,
     Future,
@@ -75,11 +78,9 @@ impl OpenTransactions {
             _ => -1,
         };
         let marker_ms = marker.map_or(-1, |(_, ms)| ms);
-        *timestamps = (*timestamps).max(match previous_marker_ms {
-            _ if ms < marker_ms => Timestamps::Past,
-            0.. => Timestamps::Current,
-            _ => Timestamps::Unknown,
-        });
+        if ms < marker_ms {
+            *timestamps = Timestamps::Past.max(*timestamps);
+        }
         let last_batch_ms = if *timestamps == Timestamps::Future { -1 } else { ms };
         let started = OpenTransaction {
             producer,
@@ -110,6 +111,8 @@ pub struct StateRecord {
     pub producer: Producer,
     /// The decision of a prepared or completed transaction.
     pub decision: Option<Decision>,
+    /// The time at which the transaction started, or -1.
+    pub started_ms: i64,
     /// Whether the transaction has version 2, so that its decision bumps the epoch.
     pub bumps_epoch: bool,
     /// The partitions of an ongoing or prepared transaction.
@@ -131,14 +134,15 @@ struct Candidates {
 }
 
 impl Candidates {
-    fn add(&mut self, decision: Decision, open: &OpenTransaction) {
+    fn add(&mut self, decision: Decision, started_ms: i64, open: &OpenTransaction) {
         let Decision { commit, decided_ms } = decision;
         if (open.earliest_ms..=self.end_ms.unwrap_or(i64::MAX)).contains(&decided_ms) {
             self.is_ambiguous |= !self.is_covered;
             self.is_ambiguous |= self.common.is_some_and(|it| it.commit != commit);
             self.common =
                 Some(self.common.map_or(decision, |it| Decision { decided_ms: -1, ..it }));
-            self.end_ms = self.end_ms.or((decided_ms > open.latest_ms).then_some(decided_ms));
+            let lasted = started_ms.saturating_sub(SEND_DELAY_MS_MAX)..decided_ms;
+            self.end_ms = self.end_ms.or(lasted.contains(&open.latest_ms).then_some(decided_ms));
         }
     }
 }
@@ -212,7 +216,7 @@ impl DecisionSearch {
         } else if let Some(decision) = record.decision.filter(|it| is_included && in_epoch(it)) {
             let is_next = std::mem::take(&mut search.is_after_predecessor);
             search.found = search.found.or(is_next.then_some(decision));
-            search.candidates.add(decision, open);
+            search.candidates.add(decision, record.started_ms, open);
         }
         let is_earlier = record.decision.is_some_and(|it| it.decided_ms < open.earliest_ms);
         search.candidates.is_covered |= starts_epoch || is_earlier;
@@ -221,6 +225,12 @@ impl DecisionSearch {
         }
         search.is_pending = is_included && bumps == 0;
         search.is_complete |= search.found.is_some() && is_idle;
+    }
+
+    /// Whether an epoch or a predecessor has identified the transaction, and not only timestamps.
+    #[must_use]
+    pub fn is_exact(&self) -> bool {
+        self.progress.found.is_some()
     }
 
     /// The decision, if the records show it. Unless the partition shows that the transaction

@@ -39,12 +39,18 @@ pub(super) async fn restore(shard: Rc<Shard>) {
     let (queue, mut doubts) = (&shard.membership.doubting, Vec::new());
     while !shard.is_stopping() {
         match doubts.is_empty() {
-            true => shard.membership.changed.until(|| queue.borrow().first().map(drop)).await,
+            true => {
+                shard.membership.changed.until(|| queue.borrow().first_key_value().map(drop)).await
+            }
             false => timer::sleep(RETRY).await,
         }
-        for id in queue.take() {
+        for (id, has_lost_records) in queue.take() {
             doubts.extend(
-                shard.call_owner(id, move |owner| describe(owner, id)).await.into_iter().flatten(),
+                shard
+                    .call_owner(id, move |owner| describe(owner, id, has_lost_records))
+                    .await
+                    .into_iter()
+                    .flatten(),
             );
         }
         let mut unanswered =
@@ -64,7 +70,11 @@ pub(super) async fn restore(shard: Rc<Shard>) {
 }
 
 /// Describes the doubted transactions of a partition that this shard leads.
-async fn describe(shard: Rc<Shard>, id: TopicPartition) -> Option<Vec<Doubt>> {
+async fn describe(
+    shard: Rc<Shard>,
+    id: TopicPartition,
+    has_lost_records: bool,
+) -> Option<Vec<Doubt>> {
     let (hosted, topic) =
         (shard.hosted(id)?, shard.image().by_id.get(&id.topic_id)?.name.to_string());
     let last_batches = BTreeMap::from_iter(hosted.producers.borrow().last_batches());
@@ -94,6 +104,8 @@ async fn describe(shard: Rc<Shard>, id: TopicPartition) -> Option<Vec<Doubt>> {
                 transactions.on_batch(batch).zip(doubt)
             {
                 request.previous_marker_ms = open.previous_marker_ms;
+                // After an ordinary restart, an event time must not end an ongoing transaction.
+                request.latest_ms = if has_lost_records { open.latest_ms } else { i64::MAX };
                 (request.earliest_ms, request.last_batch_ms) =
                     (open.earliest_ms, open.last_batch_ms);
             }
@@ -155,7 +167,7 @@ async fn settle(shard: &Rc<Shard>, mut doubt: Doubt) -> Option<Doubt> {
     }
     let what = match doubt.request.may_fence && !marker.commit {
         true => {
-            "Fenced a producer and aborted its transaction in this partition, because both the marker and the coordinator's decision are lost."
+            "Fenced a producer and aborted its transaction in this partition, because the marker is lost and the coordinator cannot identify its decision."
         }
         false => "Restored a lost transaction marker from the coordinator's decision.",
     };

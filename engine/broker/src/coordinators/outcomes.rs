@@ -63,8 +63,7 @@ async fn find_in(
             producer: producer_of(one),
             previous_marker_ms: one.previous_marker_ms,
             earliest_ms: one.earliest_ms,
-            // Most doubted transactions are ongoing, and an old timestamp must not end one.
-            latest_ms: i64::MAX,
+            latest_ms: one.latest_ms,
             last_batch_ms: one.last_batch_ms,
         };
         DecisionSearch::new(open, partition_of(one))
@@ -87,12 +86,14 @@ async fn find_in(
         let outcomes = own.iter().zip(&searches).filter_map(|(&(index, one), search)| {
             let (id, producer, found) =
                 (ids[&one.producer_id], producer_of(one), search.decision(false));
+            let is_owed = coordinator.owes_marker(id, producer, &partition_of(one));
             let outcome = match found {
                 Some(decision) if decision.commit => COMMIT,
-                Some(_) => ABORT,
-                None if coordinator.owes_marker(id, producer, &partition_of(one)) => PENDING,
-                None if !one.may_fence => LOST,
-                None => {
+                // Otherwise the records may be part of the ongoing transaction, which must then fail.
+                Some(_) if search.is_exact() || !is_owed => ABORT,
+                None if is_owed => PENDING,
+                _ if !one.may_fence => LOST,
+                _ => {
                     let is_last = producer.epoch >= EPOCH_LAST;
                     let fresh = if is_last { here.take_producer_id().ok()? } else { producer.id };
                     coordinator.fence(now, id, producer, fresh).ok()?;

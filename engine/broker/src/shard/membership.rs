@@ -34,8 +34,11 @@ pub(crate) struct Membership {
     /// The replicas that the controller has elected as leader but that cannot lead yet. They are
     /// tried again with each new metadata image.
     pub(crate) not_leading: RefCell<BTreeSet<TopicPartition>>,
-    /// The leaders that have started to doubt their open transactions.
-    pub(crate) doubting: RefCell<BTreeSet<TopicPartition>>,
+    /// The leaders that have started to doubt their open transactions, and whether a repair or an
+    /// unclean election is the reason.
+    pub(crate) doubting: RefCell<BTreeMap<TopicPartition, bool>>,
+    /// The replicas that `weir repair` has changed, until they lead.
+    pub(crate) repaired: RefCell<BTreeSet<TopicPartition>>,
     /// The ISR proposals that wait to be sent to the controller.
     pub(crate) proposed: RefCell<Vec<IsrProposal>>,
     /// The partitions for the next check for slow replicas. Idle partitions are not added.

@@ -122,6 +122,7 @@ impl Shard {
         recorded: Recorded,
     ) {
         let role = if recorded.was_repaired() { Role::Follower } else { self.node.first_role() };
+        self.membership.repaired.borrow_mut().extend(recorded.has_lost_records.then_some(id));
         let start = recorded.start.unwrap_or(log.log_start());
         if start < log.log_start() && !recorded.is_start_missing {
             self.node.remote.identity.on_evicted_log();
@@ -157,7 +158,7 @@ impl Shard {
         self.change_hosted(id).insert(id, Rc::clone(&hosted));
         match role {
             Role::Leader => {
-                self.doubt_transactions(&hosted);
+                self.doubt_transactions(&hosted, false);
                 self.create_coordinator(&hosted, topic);
             }
             Role::Follower => self.take_role(&hosted),
@@ -166,9 +167,10 @@ impl Shard {
     }
 
     /// Has a leader that may have lost markers request the outcomes of its open transactions.
-    fn doubt_transactions(&self, hosted: &HostedPartition) {
+    fn doubt_transactions(&self, hosted: &HostedPartition, is_unclean: bool) {
+        let was_repaired = self.membership.repaired.borrow_mut().remove(&hosted.id);
         if hosted.producers.doubt_open_transactions() {
-            self.membership.doubting.borrow_mut().insert(hosted.id);
+            self.membership.doubting.borrow_mut().insert(hosted.id, is_unclean || was_repaired);
             self.membership.changed.notify();
         }
     }
@@ -203,8 +205,9 @@ impl Shard {
                     hosted.rejections.note(None, ErrorCode::NotLeaderOrFollower);
                 }
                 if placed.in_sync.len() == 1 {
-                    self.doubt_transactions(hosted);
+                    self.doubt_transactions(hosted, placed.is_recovering);
                 }
+                self.membership.repaired.borrow_mut().remove(&hosted.id);
                 self.create_coordinator(hosted, topic);
                 // The coordinator loads at once, because the previous leader may have left work
                 // unfinished.

@@ -115,7 +115,8 @@ impl Transactions {
             later.insert(producer.id, (one.offsets.start, commit));
             let joins_later_epoch =
                 epoch > producer.epoch && one.next_marker.is_none_or(|it| it.0 > end);
-            if joins_later_epoch || shared.is_none_or(|(_, it)| it != commit) {
+            // A guess must not extend a later transaction, because the bucket may have the true marker.
+            if known.is_none() || joins_later_epoch || shared.is_none_or(|(_, it)| it != commit) {
                 let marker = Marker { producer, commit, coordinator_epoch: 0 };
                 needed.push((known.is_none(), end, one.offsets.end, marker));
             }

@@ -438,6 +438,7 @@ message! {
         producer_epoch: i16 = -1, _,
         previous_marker_ms: i64 = -1, _,
         earliest_ms: i64 = -1, _,
+        latest_ms: i64 = i64::MAX, _,
         last_batch_ms: i64 = -1, _,
         may_fence: bool = false, _,
     }

@@ -18,7 +18,13 @@ impl History {
         let (mut history, mut builder) = (Self::default(), BatchBuilder::default());
         let mut note = |producer, decision, is_included: bool| {
             let partitions = Vec::from_iter(is_included.then(|| ("a".to_owned(), 0)));
-            history.states.push(StateRecord { producer, decision, bumps_epoch, partitions });
+            history.states.push(StateRecord {
+                producer,
+                decision,
+                started_ms: -1,
+                bumps_epoch,
+                partitions,
+            });
         };
         let mut all = [0, 1, 2].map(|id| (Producer { id: ProducerId(id), epoch: 0 }, 0, false));
         all.iter().for_each(|(producer, ..)| note(*producer, None, false));
@@ -64,7 +70,7 @@ impl History {
     }
 }
 
-/// In these first offsets, each producer ends a transaction and starts the next.
+/// In these first offsets, each producer ends a transaction and starts the next, which shows a lag.
 const INTACT: i64 = 9;
 
 /// The producer of each record, and the outcome of its next marker.
@@ -90,7 +96,8 @@ fn repair_of_many_gaps_keeps_each_outcome_or_reports_it() {
         let mut random = Random::new(seed);
         let (bumps_epoch, lag_ms) = (seed % 2 == 0, [0, 100, -100][seed as usize % 3]);
         let history = History::generate(&mut random, bumps_epoch, lag_ms);
-        let is_lost = Vec::from_iter((0..60).map(|at| at >= INTACT && random.one_in(3)));
+        let is_lost =
+            Vec::from_iter((0..60).map(|at| (at >= INTACT || lag_ms == 0) && random.one_in(3)));
         let compacted = if random.one_in(3) { random.below(60) as usize } else { 0 };
         let mut first = Transactions::default();
         history.pass(&mut first, &is_lost);

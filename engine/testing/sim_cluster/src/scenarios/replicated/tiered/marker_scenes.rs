@@ -1,8 +1,8 @@
 //! Scenarios in which an uncleanly elected leader has a transaction without its marker.
 
 use crate::clients::leaders::{Leaders, TRANSACTION_KEY};
-use crate::scenarios::replicated::tiered::stage::{Stage, TOPIC, batch};
-use model::{ErrorCode, Producer, ProducerId};
+use crate::scenarios::replicated::tiered::stage::{Stage, TOPIC};
+use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use object_store::fake::FakeStore;
 use std::time::Duration;
 use wire::messages::{
@@ -15,6 +15,8 @@ struct Scene {
     producer: Producer,
     sequence: i32,
     bumps_epoch: bool,
+    /// The timestamp of the next records.
+    record_ms: i64,
 }
 
 impl Scene {
@@ -27,6 +29,7 @@ impl Scene {
             producer: Producer { id: ProducerId(-1), epoch: 0 },
             sequence: 0,
             bumps_epoch,
+            record_ms: 0,
         };
         scene.producer = scene.retry(async |leaders| {
             let request = InitProducerIdRequest {
@@ -56,10 +59,24 @@ impl Scene {
         })
     }
 
+    fn use_current_time(&mut self) {
+        self.stage.pass(200);
+        self.record_ms = self.retry(async |_| Some(runtime::clock::unix_ms()));
+    }
+
+    /// The producer's next value and batch.
+    fn batch(&self) -> (u64, Vec<u8>) {
+        let value = 1000 + 100 * self.producer.epoch as u64 + self.sequence as u64;
+        let mut builder = BatchBuilder::default();
+        builder.begin(self.record_ms);
+        builder.set_producer(self.producer, self.sequence, true);
+        builder.push(self.record_ms, None, Some(&value.to_be_bytes()), &[]);
+        (value, builder.finish(Compression::None).to_vec())
+    }
+
     /// Sends a record, which consumers must get if its transaction `commits`.
     fn send(&mut self, commits: bool) {
-        let value = self.stage.run.shared.next_value();
-        let batch = batch(value, Some((self.producer, self.sequence, true)));
+        let (value, batch) = self.batch();
         let send = async move |mut to: Leaders| to.send_batch_in("t", (TOPIC, 0), &batch, 0).await;
         let offset = self.stage.run.run_client(send).expect("the producer is not fenced");
         self.stage.written.extend(commits.then_some((offset, value)));
@@ -111,6 +128,14 @@ fn unclean_leader_restores_a_lost_marker_before_the_next_transaction() {
         scene.transact(!commits);
         scene.send(commits);
         scene.elect_uncleanly(Some(commits));
+        // The next record reaches the leader before the coordinator's response does.
+        let (coordinator, (_, batch)) = (scene.stage.machine(3), scene.batch());
+        scene.stage.separate(2, coordinator, true);
+        scene.stage.run.run_client(async move |mut to: Leaders| {
+            let send = to.send_batch_in("t", (TOPIC, 0), &batch, 0);
+            runtime::timer::within(Duration::from_millis(300), send).await;
+        });
+        scene.stage.separate(2, coordinator, false);
         scene.transact(!commits);
         scene.stage.check_records(0);
     }
@@ -152,4 +177,35 @@ fn producer_is_fenced_before_a_transaction_with_a_lost_decision_is_aborted() {
     scene.stage.write(1);
     scene.stage.check_records(2);
     assert_eq!(scene.end(true), ErrorCode::ProducerFenced);
+}
+
+#[test]
+fn timestamp_separates_a_lost_marker_from_the_ongoing_transaction() {
+    for commits in [true, false] {
+        let mut scene = Scene::new(false);
+        scene.transact(!commits);
+        scene.use_current_time();
+        scene.send(commits);
+        scene.stage.delete_below(2);
+        scene.stage.kill(2);
+        assert_eq!(scene.end(commits), ErrorCode::None);
+        scene.send(false);
+        scene.elect_uncleanly(None);
+        scene.stage.pass(2000);
+        assert_eq!(scene.end(!commits) == ErrorCode::None, commits);
+        scene.stage.check_records(2);
+    }
+}
+
+#[test]
+fn clean_election_keeps_an_ongoing_transaction_with_the_timestamp_of_an_earlier_one() {
+    let mut scene = Scene::new(false);
+    scene.use_current_time();
+    scene.transact(false);
+    scene.send(true);
+    scene.stage.delete_below(2);
+    scene.stage.kill(1);
+    scene.stage.pass(2000);
+    scene.transact(true);
+    scene.stage.check_records(2);
 }
