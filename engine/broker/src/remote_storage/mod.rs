@@ -5,6 +5,7 @@
 //! produce. `state_snapshots` uploads the metadata and the group offsets, and `restore` rebuilds a
 //! cluster from the bucket.
 
+mod aborted_list;
 mod agreement;
 pub(crate) mod awaited_upload;
 mod bootstrap;

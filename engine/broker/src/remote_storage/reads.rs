@@ -7,10 +7,11 @@
 //! that fetches rarely still advances.
 
 use crate::partitions::hosted_partition::HostedPartition;
+use crate::remote_storage::aborted_list::AbortedList;
 use crate::remote_storage::reader::Reader;
 use crate::shard::shard::Shard;
 use config::logging::event;
-use model::{ErrorCode, Offset, TopicPartition};
+use model::{ErrorCode, Offset, ProducerId, TopicPartition};
 use partition::Aborted;
 use remote_storage::cache::{CachedChunk, Download, Progress};
 use remote_storage::failure::Failure;
@@ -90,7 +91,7 @@ pub(crate) fn read_cached(
     bytes_max: usize,
     out: &mut Vec<SharedBytes>,
 ) -> Result<Vec<Aborted>, ErrorCode> {
-    let (mut next, mut total, mut aborted) = (offset, 0, Vec::<Aborted>::new());
+    let (mut next, mut total, mut aborted) = (offset, 0, AbortedList::default());
     let mut has_records = false;
     while next < below {
         let Some(chunk) = shard.remote.cache.find(id, next) else {
@@ -106,6 +107,9 @@ pub(crate) fn read_cached(
                 range = range.end + bytes..range.end + bytes;
             } else if batch.base_offset() < below && (!has_records || total + bytes <= bytes_max) {
                 has_records |= batch.record_count() > 0;
+                if batch.is_control() {
+                    aborted.on_marker(ProducerId(batch.producer_id()), batch.base_offset());
+                }
                 (range.end, total, next) =
                     (range.end + bytes, total + bytes, batch.last_offset().plus(1));
             } else {
@@ -120,24 +124,14 @@ pub(crate) fn read_cached(
             true => SharedBytes::copy_of(&chunk.bytes[range]),
             false => chunk.bytes.slice(range),
         });
-        aborted.extend(chunk.aborted.iter().filter(|one| one.first < next && one.last >= from));
+        aborted.add(&chunk.aborted, from..next);
         let progress = if next < chunk.end { Progress::Started } else { Progress::Finished };
         on_read(shard, id, &chunk, progress);
         if progress == Progress::Started {
             break;
         }
     }
-    Ok(distinct(aborted))
-}
-
-/// Lists each transaction once, because librdkafka applies a second entry to the producer's later
-/// transactions. After the loss of a producer snapshot, two footers can differ in the first offset.
-fn distinct(mut aborted: Vec<Aborted>) -> Vec<Aborted> {
-    aborted.sort_by_key(|one| (one.last, one.producer, one.first));
-    aborted.dedup_by_key(|one| (one.last, one.producer));
-    aborted.sort_by_key(|one| (one.first, one.producer));
-    aborted.dedup_by_key(|one| (one.first, one.producer));
-    aborted
+    Ok(aborted.finish())
 }
 
 fn request(shard: &Shard, id: TopicPartition, offset: Offset) -> Result<(), ErrorCode> {
@@ -435,17 +429,4 @@ async fn trim_cache(shard: Rc<Shard>) {
         timer::sleep(TRIM_INTERVAL).await;
     }
     shard.remote.trims_cache.set(false);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn aborted_transaction_of_several_footers_is_listed_once() {
-        let producer = model::ProducerId(1);
-        let span = |(first, last)| Aborted { producer, first: Offset(first), last: Offset(last) };
-        let listed = [(0, 4), (0, 4), (3, 4), (5, 6)].map(span);
-        assert_eq!(distinct(listed.into()), [(0, 4), (5, 6)].map(span));
-    }
 }
