@@ -12,8 +12,8 @@ use std::ops::Range;
 /// The value of `previous_marker_ms` for a producer's first transaction in a partition.
 const NO_MARKER: i64 = i64::MIN;
 
-/// A record that is this much older than its transaction has an event time.
-const SEND_DELAY_MS_MAX: i64 = 1000;
+/// A record that is this much older than its transaction or a preceding marker may have an event time.
+const SEND_DELAY_MS_MAX: i64 = 200;
 
 /// What a partition's log shows of a producer's records since its last marker and the last gap.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +53,8 @@ struct History {
 pub struct OpenTransactions {
     /// The offsets since the last gap.
     whole: Range<Offset>,
+    /// The timestamp of the latest marker of any producer.
+    latest_marker_ms: i64,
     producers: BTreeMap<ProducerId, History>,
 }
 
@@ -70,6 +72,7 @@ impl OpenTransactions {
                 *timestamps = Timestamps::Future;
             }
             *marker = Some((at, ms));
+            self.latest_marker_ms = self.latest_marker_ms.max(ms);
             return None;
         }
         let previous_marker_ms = match *marker {
@@ -78,7 +81,7 @@ impl OpenTransactions {
             _ => -1,
         };
         let marker_ms = marker.map_or(-1, |(_, ms)| ms);
-        if ms < marker_ms {
+        if ms < marker_ms.max(self.latest_marker_ms - SEND_DELAY_MS_MAX) {
             *timestamps = Timestamps::Past.max(*timestamps);
         }
         let last_batch_ms = if *timestamps == Timestamps::Future { -1 } else { ms };

@@ -37,7 +37,7 @@ pub(crate) struct Membership {
     /// The leaders that have started to doubt their open transactions, and whether a repair or an
     /// unclean election is the reason.
     pub(crate) doubting: RefCell<BTreeMap<TopicPartition, bool>>,
-    /// The replicas that `weir repair` has changed, until they lead.
+    /// The replicas that `weir repair` has truncated, until they lead.
     pub(crate) repaired: RefCell<BTreeSet<TopicPartition>>,
     /// The ISR proposals that wait to be sent to the controller.
     pub(crate) proposed: RefCell<Vec<IsrProposal>>,

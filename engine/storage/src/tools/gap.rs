@@ -115,8 +115,7 @@ impl Transactions {
             later.insert(producer.id, (one.offsets.start, commit));
             let joins_later_epoch =
                 epoch > producer.epoch && one.next_marker.is_none_or(|it| it.0 > end);
-            // A guess must not extend a later transaction, because the bucket may have the true marker.
-            if known.is_none() || joins_later_epoch || shared.is_none_or(|(_, it)| it != commit) {
+            if joins_later_epoch || shared.is_none_or(|(_, it)| it != commit) {
                 let marker = Marker { producer, commit, coordinator_epoch: 0 };
                 needed.push((known.is_none(), end, one.offsets.end, marker));
             }
@@ -189,7 +188,7 @@ impl Transactions {
         }
     }
 
-    /// The batches for the lost offsets. None spans two leader epochs.
+    /// The batches for the lost offsets. None spans two leader epochs, or the last stable offset.
     pub(super) fn fill(
         &mut self,
         lost: &Range<Offset>,
@@ -202,6 +201,7 @@ impl Transactions {
         while at < lost.end {
             let epochs = scanner.epochs.starts().iter().map(|(_, start)| start);
             let end = epochs
+                .chain(self.snapshot.iter().flat_map(|known| known.open.values()))
                 .chain(self.markers.range(lost.clone()).map(|(at, _)| at))
                 .filter(|end| **end > at)
                 .fold(lost.end, |a, b| a.min(*b));

@@ -125,3 +125,12 @@ fn repair_of_many_gaps_keeps_each_outcome_or_reports_it() {
         }
     }
 }
+
+#[test]
+fn filler_ends_at_the_last_stable_offset() {
+    let open = [(ProducerId(1), Offset(2))].into();
+    let snapshot = Some(KnownTransactions { end: Offset(5), aborted: Vec::new(), open });
+    let history = History { batches: vec![Vec::new(); 5], ..History::default() };
+    let log = history.pass(&mut Transactions { snapshot, ..Transactions::default() }, &[true; 5]);
+    assert_eq!(RecordBatch::split_first(&log).unwrap().0.last_offset(), Offset(1));
+}
