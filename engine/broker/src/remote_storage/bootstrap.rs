@@ -15,6 +15,7 @@ use remote_storage::holdings::Holdings;
 use remote_storage::objects::{Archive, StoredHead};
 use remote_storage::rebuild::Inventory;
 use remote_storage::{Head, Writer};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -181,19 +182,22 @@ async fn lost_markers(
     hosted: &HostedPartition,
     head: &Head,
 ) -> Result<Vec<Marker>, Failure> {
-    let mut open = remote_log::open_transactions(&hosted.producers.borrow(), head.end);
-    open.retain(|(_, span)| span.first < head.end);
-    let Some(last) = head.entries.last().filter(|_| !open.is_empty()) else {
-        return Ok(Vec::new());
-    };
+    let Some(last) = head.entries.last() else { return Ok(Vec::new()) };
     let Some(footer) = unless_lost(archive.footer(hosted.id, last).await)? else {
         return Ok(Vec::new());
     };
-    // The marker that a repair has removed may precede the last object.
     let producers = unless_lost(archive.producers(hosted.id, last).await)?.unwrap_or_default();
-    open.retain(|(_, span)| producers.iter().any(|one| one.open_since == Some(span.first)));
+    let local =
+        BTreeMap::from_iter(hosted.producers.borrow().iter().map(|it| (it.producer.id, it)));
+    let open = remote_log::open_transactions(&producers, head.end).into_iter();
+    let open = open.filter_map(|(marker, span)| match local.get(&span.producer) {
+        Some(one) => (one.open_since == Some(span.first))
+            .then_some((Marker { producer: one.producer, ..marker }, span)),
+        // Without its snapshot, a replica does not know the producers of evicted records.
+        None => (hosted.log.log_start() > span.first).then_some((marker, span)),
+    });
     let lists_all = !last.name.is_filler() && head.cleaned_to <= last.base();
-    let decided = open.into_iter().filter_map(|(marker, span)| {
+    let decided = open.filter_map(|(marker, span)| {
         let mut aborted = footer.aborted.iter().chain(&head.aborted);
         let commit = !aborted.any(|one| one.producer == span.producer && one.last >= span.first);
         (lists_all || !commit).then_some(Marker { commit, ..marker })

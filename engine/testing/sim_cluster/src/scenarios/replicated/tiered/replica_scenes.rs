@@ -269,7 +269,7 @@ fn replica_bootstrapped_from_the_bucket_mid_transaction_knows_the_abort_and_prod
 
 #[test]
 fn unclean_leader_takes_the_outcome_of_a_partly_uploaded_transaction_from_the_bucket() {
-    for commits in [false, true] {
+    for (commits, loses_snapshot) in [(false, false), (true, false), (false, true)] {
         let mut stage = Stage::replicated();
         stage.write_and_upload(3);
         let producer = stage.send_transaction();
@@ -278,6 +278,16 @@ fn unclean_leader_takes_the_outcome_of_a_partly_uploaded_transaction_from_the_bu
         stage.written.retain(|(offset, _)| *offset < end);
         stage.written.extend((3..end).filter(|_| commits).map(|offset| (offset, 0)));
         stage.wipe(3);
+        if loses_snapshot {
+            let leader = stage.machine(1);
+            stage.separate(3, leader, true);
+            stage.start(3);
+            stage.until("a start from the bucket", |stage| stage.local_start(3) == end);
+            stage.pass(200);
+            stage.kill(3);
+            let snapshot = format!("/data/partitions/{}/producers", stage.id);
+            stage.run.members[2].disk.lose(snapshot.as_ref());
+        }
         (1..=2).for_each(|broker| stage.kill(broker));
         stage.heal_store();
         stage.start_as_unclean_leader(3);
