@@ -301,7 +301,9 @@ impl Cluster {
     /// Fails every request for one partition's objects, while the brokers restart and two other
     /// topics start to evict.
     fn check_bystanders(&mut self) {
-        for (topic, settings) in bystanders::topics() {
+        for (topic, mut settings) in bystanders::topics() {
+            // A broker's clock may be days behind, and Kafka's default allows one hour.
+            settings.push(("message.timestamp.after.max.ms", i64::MAX.to_string()));
             self.run.create_topic((topic, 1, 3, 2), settings);
         }
         self.run.wait_for_admin();
