@@ -347,12 +347,15 @@ pub(super) fn heads(mut pieces: &[SharedBytes]) -> impl Iterator<Item = (usize, 
             passed += pieces[0].len();
             pieces = &pieces[1..];
         }
-        let following = pieces[1..].iter().flat_map(|piece| piece.iter());
-        let mut bytes = pieces[0][at - passed..].iter().chain(following);
-        let mut head = Head::default();
-        for place in &mut head {
-            *place = *bytes.next()?;
-        }
+        let rest = &pieces[0][at - passed..];
+        let head = rest.first_chunk().copied().or_else(|| {
+            let mut bytes = rest.iter().chain(pieces[1..].iter().flat_map(|piece| piece.iter()));
+            let mut head = Head::default();
+            for place in &mut head {
+                *place = *bytes.next()?;
+            }
+            Some(head)
+        })?;
         next = RecordBatch::total_bytes(&head).map(|bytes| at + bytes);
         Some((at, head))
     })
