@@ -2,12 +2,11 @@
 //! users and groups, on a standalone broker and in a cluster. It panics if a ratio exceeds its
 //! limit.
 
-use crate::shard_counts::{ratio, threads};
+use crate::cost_ratio::{BrokerThreads, PINNED, lowest, ratio};
 use benches::Client;
 use benches::metadata_load::{Change, MetadataLoad};
 use runtime::fs::TemporaryDir;
 use std::net::{TcpListener, TcpStream};
-use std::path::PathBuf;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
@@ -24,15 +23,14 @@ const SETTLING: Duration = Duration::from_millis(15);
 /// changes it.
 struct Measured {
     load: MetadataLoad,
-    /// The last CPU time in nanoseconds that each thread reported. An idle worker for file I/O
-    /// exits, and its time must stay in the total.
-    threads: Vec<(PathBuf, u64)>,
+    threads: BrokerThreads,
     _dir: TemporaryDir,
 }
 
 fn serve(pairs: Vec<(&str, String)>) -> std::sync::mpsc::Receiver<std::net::SocketAddr> {
     let common = [
         ("weir.shards", "1"),
+        PINNED,
         ("weir.journal.bytes", "25165824"),
         ("weir.tail.cache.bytes", "1048576"),
         ("offsets.topic.num.partitions", "2"),
@@ -54,10 +52,7 @@ fn serve(pairs: Vec<(&str, String)>) -> std::sync::mpsc::Receiver<std::net::Sock
 
 impl Measured {
     fn start(brokers: i16, size: usize) -> Self {
-        let (dir, before) = (
-            TemporaryDir::new(&std::env::temp_dir(), "weir-changes").expect("a directory"),
-            threads(),
-        );
+        let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-changes").expect("a directory");
         let controller =
             TcpListener::bind("127.0.0.30:0").and_then(|free| free.local_addr()).expect("a port");
         let start = |id: i16| {
@@ -81,32 +76,21 @@ impl Measured {
             ));
             serve(pairs)
         };
-        let starting = Vec::from_iter((1..=brokers).map(start));
-        let addresses =
-            Vec::from_iter(starting.iter().map(|ready| ready.recv().expect("the broker starts")));
+        let (addresses, threads) = BrokerThreads::started_by(|| {
+            let starting = Vec::from_iter((1..=brokers).map(start));
+            Vec::from_iter(starting.iter().map(|ready| ready.recv().expect("the broker starts")))
+        });
         let client =
             Client::new(TcpStream::connect(addresses[0]).expect("the broker listens"), 4 << 20);
         let mut load = MetadataLoad::new(client, brokers);
-        let threads = threads().difference(&before).map(|thread| (thread.clone(), 0)).collect();
         load.grow_to(size, true).expect("the brokers take the metadata");
         Self { load, threads, _dir: dir }
     }
 
     /// The CPU time in nanoseconds, the allocations and the written bytes so far.
-    fn totals(&mut self) -> [u64; 3] {
-        let cpu_ns = |thread: &PathBuf| {
-            std::fs::read_to_string(thread.join("schedstat"))
-                .ok()?
-                .split(' ')
-                .next()?
-                .parse::<u64>()
-                .ok()
-        };
-        for (thread, last_ns) in &mut self.threads {
-            *last_ns = cpu_ns(thread).unwrap_or(*last_ns);
-        }
+    fn totals(&self) -> [u64; 3] {
         [
-            self.threads.iter().map(|(_, last_ns)| last_ns).sum(),
+            self.threads.cpu_ns(),
             runtime::allocations::count(),
             runtime::process_io_counters().written_bytes,
         ]
@@ -139,9 +123,7 @@ pub(crate) fn check() {
                 both.iter_mut().zip(&mut costs).for_each(|(one, costs)| one.round(change, costs));
             }
             let [small, large] = &costs;
-            let best = |rounds: &[u64]| {
-                rounds.iter().min().map_or(0.0, |best| *best as f64 / CHANGES_PER_ROUND as f64)
-            };
+            let best = |rounds: &[u64]| lowest(rounds) / CHANGES_PER_ROUND as f64;
             println!(
                 "{name}, one {change:?} change: {:.2} and {:.2} ms of CPU",
                 best(&small[0]) / 1e6,

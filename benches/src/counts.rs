@@ -1,7 +1,7 @@
 //! Counts the broker's kernel operations and allocations per 1,000 records for scripted loads.
 //! `cargo xtask bench --counts` compares the counts with the committed values.
 
-use crate::{change_counts, disk_reads, shard_counts};
+use crate::{change_counts, cost_ratio, disk_reads, shard_counts};
 use benches::{Client, FETCH_LIMITS, batch, create_topic, frame};
 use model::{TopicId, TopicRef};
 use runtime::fs::TemporaryDir;
@@ -32,7 +32,7 @@ struct InProcessBroker {
 }
 
 impl InProcessBroker {
-    fn start(shards: &str, active_min: &str) -> Self {
+    fn start(shards: &str, setting: (&str, &str)) -> Self {
         let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-counts").expect("a directory");
         // Use a dedicated loopback address, because on 127.0.0.1 another process could take the
         // port first.
@@ -43,7 +43,7 @@ impl InProcessBroker {
             ("listeners", "127.0.0.1:0"),
             ("weir.metrics.listen", &metrics.to_string()),
             ("weir.shards", shards),
-            ("weir.shards.active.min", active_min),
+            setting,
             ("weir.tail.cache.bytes", "16777216"),
         ];
         let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -76,12 +76,13 @@ impl InProcessBroker {
 }
 
 pub(crate) fn run() {
-    let mut one = InProcessBroker::start("1", "1");
+    let mut one = InProcessBroker::start("1", ("weir.shards.active.min", "1"));
     of_one_shard(&mut one);
     of_a_second_reader(&mut one.client);
-    of_two_shards(&mut InProcessBroker::start("2", "2"));
+    of_two_shards(&mut InProcessBroker::start("2", ("weir.shards.active.min", "2")));
     shard_counts::check(|shards| {
-        let InProcessBroker { client, dir, .. } = InProcessBroker::start(&shards.to_string(), "1");
+        let InProcessBroker { client, dir, .. } =
+            InProcessBroker::start(&shards.to_string(), cost_ratio::PINNED);
         (client, dir)
     });
     change_counts::check();

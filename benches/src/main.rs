@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod change_counts;
+mod cost_ratio;
 mod counts;
 mod disk_reads;
 mod fake_store;

@@ -2,11 +2,10 @@
 //! wake-up counts for comparison with the committed baseline, and panics if a cost at 8 or 32
 //! shards exceeds its limit relative to 2 shards.
 
+use crate::cost_ratio::{BrokerThreads, lowest, ratio};
 use benches::{Client, FETCH_LIMITS, batch, create_topic, frame};
 use model::{TopicId, TopicRef};
 use runtime::fs::TemporaryDir;
-use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::Instant;
 use wire::ApiKey;
 use wire::fetch::{self, FetchLimits, FetchPosition};
@@ -16,73 +15,33 @@ const SHARDS: [usize; 3] = [2, 8, 32];
 const PARTITIONS: i32 = 128;
 const ROUNDS: usize = 9;
 const REQUESTS_PER_ROUND: usize = 40;
+/// The further requests of each round, whose CPU time is measured.
+const TIMED_PER_ROUND: usize = 12;
 
 /// A broker in this process, and what it has cost so far.
 struct Measured {
     shards: usize,
     client: Client,
     dir: TemporaryDir,
-    threads: Vec<PathBuf>,
+    threads: BrokerThreads,
     idle_mb: f64,
-    syncs: Vec<u64>,
-    wake_ups: Vec<u64>,
-    cpu_ns: Vec<u64>,
-}
-
-pub(crate) fn threads() -> BTreeSet<PathBuf> {
-    std::fs::read_dir("/proc/self/task").expect("Linux").flatten().map(|one| one.path()).collect()
+    syncs: [u64; ROUNDS],
+    wake_ups: [u64; ROUNDS],
+    cpu_ns: [u64; ROUNDS],
 }
 
 fn resident_mb() -> f64 {
     runtime::process::usage(std::process::id()).expect("Linux").resident_bytes as f64 / 1e6
 }
 
-/// Returns the count or CPU time per request in the round with the lowest value, because other work
-/// on the machine can only add to it.
-fn per_request(rounds: &[u64]) -> f64 {
-    rounds.iter().copied().fold(u64::MAX, u64::min) as f64 / REQUESTS_PER_ROUND as f64
-}
-
-/// Returns the cost in `rounds` relative to that in `base`: the ratio of their lowest values, or
-/// the median of the round-by-round ratios, whichever is lower. Noise seldom raises both, whereas a
-/// real cost does.
-pub(crate) fn ratio(rounds: &[u64], base: &[u64]) -> f64 {
-    let pairs = rounds.iter().zip(base);
-    let mut ratios: Vec<f64> =
-        pairs.map(|(one, base)| *one as f64 / (*base).max(1) as f64).collect();
-    ratios.sort_by(f64::total_cmp);
-    ratios[ratios.len() / 2].min(per_request(rounds) / per_request(base))
-}
-
 impl Measured {
     fn start(shards: usize, start: impl Fn(usize) -> (Client, TemporaryDir)) -> Self {
-        let (threads_before, mb_before) = (threads(), resident_mb());
-        let (mut client, dir) = start(shards);
+        let mb_before = resident_mb();
+        let ((mut client, dir), threads) = BrokerThreads::started_by(|| start(shards));
         let idle_mb = resident_mb() - mb_before;
         create_topic(&mut client, "wide", PARTITIONS);
-        // The workers for file I/O come and go, and belong to no shard.
-        let is_shard = |thread: &&PathBuf| {
-            let name = std::fs::read_to_string(thread.join("comm")).unwrap_or_default();
-            name.starts_with("weir-shard") || name.starts_with("broker")
-        };
-        let threads = threads().difference(&threads_before).filter(is_shard).cloned().collect();
         let (syncs, wake_ups, cpu_ns) = Default::default();
         Self { shards, client, dir, threads, idle_mb, syncs, wake_ups, cpu_ns }
-    }
-
-    /// Sums, over the broker's shard threads, the number that follows `label` in each thread's
-    /// `/proc` file `file`.
-    fn sum(&self, file: &str, label: &str) -> u64 {
-        let of = |thread: &PathBuf| {
-            let text = std::fs::read_to_string(thread.join(file)).ok()?;
-            text.split_once(label)?.1.split_whitespace().next()?.parse::<u64>().ok()
-        };
-        self.threads.iter().filter_map(of).sum()
-    }
-
-    fn totals(&self) -> [u64; 3] {
-        let wake_ups = self.sum("status", "\nvoluntary_ctxt_switches:");
-        [runtime::process_io_counters().syncs, wake_ups, self.sum("schedstat", "")]
     }
 
     /// Sends a request, sleeps for the time that it took, and returns the size of the response. The
@@ -94,19 +53,27 @@ impl Measured {
         bytes
     }
 
-    fn round(&mut self, request: &[u8]) {
-        let before = self.totals();
+    /// Counts the fsyncs and wake-ups of `round`. Its requests are consecutive, because both counts
+    /// grow with the pauses between requests.
+    fn count(&mut self, request: &[u8], round: usize) {
+        let (syncs, wake_ups) = (runtime::process_io_counters().syncs, self.threads.wake_ups());
         (0..REQUESTS_PER_ROUND).for_each(|_| _ = self.exchange(request));
-        let after = self.totals();
-        let counts = [&mut self.syncs, &mut self.wake_ups, &mut self.cpu_ns];
-        counts.into_iter().enumerate().for_each(|(at, all)| all.push(after[at] - before[at]));
+        self.syncs[round] = runtime::process_io_counters().syncs - syncs;
+        self.wake_ups[round] = self.threads.wake_ups() - wake_ups;
+    }
+
+    /// Adds the CPU time of one request to `round`.
+    fn time(&mut self, request: &[u8], round: usize) {
+        let before = self.threads.cpu_ns();
+        self.exchange(request);
+        self.cpu_ns[round] += self.threads.cpu_ns() - before;
     }
 
     /// The size of a fetch of all partitions, of which one lags by 2 MB.
     fn lagging_fetch_bytes(&mut self) -> usize {
         let request = produce_frame(&batch(1, 16_000), 1);
         (0..128).for_each(|_| _ = self.exchange(&request));
-        let end = (ROUNDS * REQUESTS_PER_ROUND) as i64;
+        let end = (ROUNDS * (REQUESTS_PER_ROUND + TIMED_PER_ROUND)) as i64;
         let requests: Vec<_> =
             (0..PARTITIONS).map(|partition| FetchPosition { partition, offset: end }).collect();
         let limits = FetchLimits { max_bytes: 50 << 20, ..FETCH_LIMITS };
@@ -134,14 +101,18 @@ fn produce_frame(records: &[u8], partitions: i32) -> Vec<u8> {
 pub(crate) fn check(start: impl Fn(usize) -> (Client, TemporaryDir)) {
     let mut brokers = SHARDS.map(|shards| Measured::start(shards, &start));
     let request = produce_frame(&batch(1, 200), PARTITIONS);
-    for _ in 0..ROUNDS {
-        brokers.iter_mut().for_each(|broker| broker.round(&request));
+    for round in 0..ROUNDS {
+        brokers.iter_mut().for_each(|broker| broker.count(&request, round));
+    }
+    for sent in 0..ROUNDS * TIMED_PER_ROUND {
+        brokers.iter_mut().for_each(|broker| broker.time(&request, sent / TIMED_PER_ROUND));
     }
     let fetched = brokers.each_mut().map(Measured::lagging_fetch_bytes);
     let [two, ..] = &brokers;
     for (broker, fetched) in brokers.iter().zip(fetched) {
         let name = format!("{} shards, 200 B to each of 128 partitions", broker.shards);
-        let per_thousand = |rounds| per_request(rounds) * 1000.0 / f64::from(PARTITIONS);
+        let per_thousand =
+            |rounds| lowest(rounds) / REQUESTS_PER_ROUND as f64 * 1000.0 / f64::from(PARTITIONS);
         println!("{name}: syncs\t{:.3}", per_thousand(&broker.syncs));
         println!("{name}: wake-ups\t{:.3}", per_thousand(&broker.wake_ups));
         let ratio = |of: fn(&Measured) -> &[u64]| ratio(of(broker), of(two));
