@@ -4,11 +4,11 @@
 //! values, and a consumer that read one there could miss its tombstone in the bucket.
 
 use crate::partitions::hosted_partition::{HostedPartition, Role};
-use crate::remote_storage::{agreement, reads};
+use crate::remote_storage::{agreement, bootstrap, reads};
 use crate::shard::shard::Shard;
 use config::logging::info;
 use metadata::image::TopicImage;
-use model::{Offset, Retention};
+use model::{LeaderEpoch, Offset, Retention};
 use remote_storage::Head;
 use remote_storage::failure::{Failure, unless_lost};
 use remote_storage::objects::Archive;
@@ -27,6 +27,23 @@ async fn expired(
 /// The offset below which the bucket is compacted, if the local log starts before it.
 fn compacted(hosted: &HostedPartition, head: &Head) -> Option<Offset> {
     Some(head.cleaned_to.min(head.end)).filter(|end| *end > hosted.log.log_start())
+}
+
+/// The leader epoch in which a full disk keeps this follower out of the ISR and the ELR.
+fn blocked_in(shard: &Shard, hosted: &HostedPartition, topic: &TopicImage) -> Option<LeaderEpoch> {
+    let epoch = topic.placed(hosted.id.partition.0)?.leader_epoch;
+    let is_full = hosted.log.home().reserve().is_disk_full();
+    (is_full && shard.is_spare_replica(hosted.id, epoch)).then_some(epoch)
+}
+
+/// What `local.retention.bytes` leaves for a follower's log after the uploaded records that it lacks.
+fn after_catching_up(hosted: &HostedPartition, retention: Retention, head: &Head) -> Retention {
+    let lacked = head.entries.iter().filter(|entry| entry.base() >= hosted.log.log_end());
+    let lacked_bytes = lacked.map(|entry| entry.data_bytes).sum();
+    Retention {
+        bytes: retention.bytes.map(|bytes| bytes.saturating_sub(lacked_bytes)),
+        ..retention
+    }
 }
 
 /// Checks that the objects for the local records below `end` exist, by reading their footers,
@@ -96,7 +113,7 @@ pub(super) async fn evict(
     let is_expired = expired(hosted, retention, known.map_or(Offset(i64::MAX), |head| head.end))
         .await?
         .is_some();
-    if !is_expired && !is_compacted && !polls {
+    if !is_expired && !is_compacted && !polls && blocked_in(shard, hosted, topic).is_none() {
         return Ok(true);
     }
     let archive = shard.remote.archive().await?;
@@ -111,9 +128,16 @@ pub(super) async fn evict(
     if head.entries.is_empty() || head.is_closed || is_behind && !is_lagging {
         return Ok(false);
     }
+    let log_end = hosted.log.log_end();
+    let blocked = blocked_in(shard, hosted, topic).filter(|_| head.end > log_end);
+    let retention = blocked.map_or(retention, |_| after_catching_up(hosted, retention, &head));
+    // Eviction ends at the last stable offset, which such a follower cannot advance. If its whole
+    // log has expired, it starts from the bucket instead.
+    let is_discarded = blocked.is_some()
+        && hosted.log.retained(retention, clock::unix_ms(), log_end).await? == Some(log_end);
     let end = expired(hosted, retention, head.end).await?.max(compacted(hosted, &head));
-    let Some(end) = end.map(|end| end.min(stable)).filter(|end| *end > hosted.log.log_start())
-    else {
+    let end = if is_discarded { Some(log_end) } else { end.map(|end| end.min(stable)) };
+    let Some(end) = end.filter(|end| *end > hosted.log.log_start()) else {
         return Ok(!is_expired);
     };
     if !is_behind {
@@ -128,7 +152,10 @@ pub(super) async fn evict(
     check_objects(&archive, hosted, &head, end).await.inspect_err(|_| shard.remote.doubt())?;
     shard.check_cleanup_settings(topic)?;
     shard.node.remote.pause.check()?;
-    hosted.evict(end).await?;
+    match blocked.filter(|_| is_discarded) {
+        Some(epoch) => bootstrap::discard(&shard.rc(), hosted, epoch, end).await?,
+        None => hosted.evict(end).await?,
+    }
     info!("Evicted tiered segments.", partition = hosted.name, local_log_start_offset = end);
     Ok(true)
 }

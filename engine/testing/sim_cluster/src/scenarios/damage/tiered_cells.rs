@@ -55,7 +55,11 @@ enum Fault {
     LostHead,
     /// A topic whose replicas were compacted differently is tiered, and its leader changes.
     FormerCompaction,
-    FullFollower,
+    /// With `in_one_segment`, the follower's records are in its active segment, which ends inside
+    /// transactions.
+    FullFollower {
+        in_one_segment: bool,
+    },
     /// A block is zeroed inside or right after transactions. If they have ended, the block after
     /// them has their markers.
     ZeroedBlock {
@@ -72,7 +76,7 @@ impl Cell {
         use Doubt::{NoFsync, TornJournal, TornSegment};
         use Topology::{Combined, Standalone, ThreeNodes};
         let index = (seed % SEEDS.end).checked_sub(SEEDS.start)?;
-        let mut cells = Vec::new();
+        let (mut cells, is_odd_period) = (Vec::new(), seed / SEEDS.end % 2 == 1);
         let mut add = |topologies: &[Topology], faults: &[Fault]| {
             for fault in faults {
                 cells.extend(topologies.iter().map(|topology| Self(*topology, *fault)));
@@ -80,17 +84,17 @@ impl Cell {
         };
         add(
             &[Combined, ThreeNodes],
-            &[
-                Fault::CorruptLastWrite { looks_torn: seed / SEEDS.end % 2 == 1 },
-                Fault::Crash(NoFsync),
-            ],
+            &[Fault::CorruptLastWrite { looks_torn: is_odd_period }, Fault::Crash(NoFsync)],
         );
         let torn = [TornSegment("unrelated"), TornSegment("retained"), TornJournal];
         for crash in [Fault::Crash, Fault::CrashWithStoreDown] {
             add(&[Standalone, Combined, ThreeNodes], &torn.map(crash));
         }
         add(&[Standalone, ThreeNodes], &[Fault::FailingHead, Fault::LostHead]);
-        add(&[ThreeNodes], &[Fault::FormerCompaction, Fault::FullFollower]);
+        add(
+            &[ThreeNodes],
+            &[Fault::FormerCompaction, Fault::FullFollower { in_one_segment: is_odd_period }],
+        );
         for is_open in [true, false] {
             add(
                 &[Standalone],
@@ -111,7 +115,7 @@ impl Cell {
             Fault::FailingHead => run.break_head(false),
             Fault::LostHead => run.break_head(true),
             Fault::FormerCompaction => run.tier_compacted_topic(),
-            Fault::FullFollower => run.fill_follower(),
+            Fault::FullFollower { in_one_segment } => run.fill_follower(in_one_segment),
             Fault::ZeroedBlock { is_inside, is_open } => run.zero_block(is_inside, is_open),
         }
         run.check_bystanders();
@@ -341,11 +345,19 @@ impl Run {
     }
 
     /// The bucket gets ahead of a follower with a full disk, and local retention is then shortened.
-    fn fill_follower(&mut self) {
-        self.configure("retained", LARGE_SEGMENTS);
+    fn fill_follower(&mut self, in_one_segment: bool) {
+        match in_one_segment {
+            true => {
+                self.configure("retained", &[("segment.bytes", "100000000")]);
+                self.clients(Bystanders::open_transactions);
+            }
+            false => self.configure("retained", LARGE_SEGMENTS),
+        }
         // The eviction must free twice the reserve of the log directory.
         (0..24).for_each(|_| self.write("retained", LARGE_BYTES));
         let disk = self.nodes.all[2].disk.clone();
+        self.nodes.pass(300);
+        let segment = torn::segment_with(&disk, self.last_value());
         let used = disk.files().into_iter().map(|(_, len)| len.next_multiple_of(4096));
         disk.set_capacity(Some(used.sum::<u64>() + LARGE_BYTES as u64));
         let is_full = (0..100).any(|_| {
@@ -358,6 +370,11 @@ impl Run {
         (0..3).for_each(|_| self.write("retained", LARGE_BYTES));
         self.clients(Bystanders::open_transactions);
         self.check_bystanders();
+        self.nodes.pass(1500);
+        assert!(
+            disk.files().iter().any(|(path, _)| *path == segment),
+            "retention keeps the segment"
+        );
         self.configure("retained", &[("local.retention.bytes", "1")]);
     }
 
@@ -404,7 +421,12 @@ mod tests {
 
     #[test]
     fn follower_with_a_full_disk_evicts_and_rejoins_the_isr() {
-        Cell(Topology::ThreeNodes, Fault::FullFollower).run(435);
+        Cell(Topology::ThreeNodes, Fault::FullFollower { in_one_segment: false }).run(435);
+    }
+
+    #[test]
+    fn follower_whose_active_segment_fills_its_disk_rejoins_the_isr() {
+        Cell(Topology::ThreeNodes, Fault::FullFollower { in_one_segment: true }).run(875);
     }
 
     #[test]
