@@ -750,7 +750,7 @@ impl Log {
         }
         assert!(scan.position <= scan.source.bytes, "a scan ends with its segment");
         let left = (scan.source.bytes - scan.position) as usize;
-        if left == 0 {
+        if left == 0 || scan.source.compacted.is_none() && scan.next == scan.source.end {
             // Close the file of a closed segment as soon as the scan is done with it.
             if let Some(index) = self.index_of(scan.source) {
                 self.state.borrow_mut().segments[index].file = None;

@@ -537,6 +537,11 @@ impl Log {
         state.epochs.end_of(requested, state.log_start, state.log_end)
     }
 
+    /// Makes a move in progress copy the log again from the segment with this base offset.
+    pub(super) fn note_rewritten(&self, base: Offset) {
+        self.rewritten_from.set(self.rewritten_from.get().into_iter().chain([base]).min());
+    }
+
     /// The total size of all segments.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {

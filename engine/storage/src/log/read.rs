@@ -475,7 +475,11 @@ impl Log {
                 self.state.borrow_mut().segments[index].index.get_or_insert(loaded);
                 return Ok(());
             }
+            let next_base = self.state.borrow().segments.get(index + 1).map(|next| next.base);
+            let mut has_last_offset = false;
             let count_in = |batch: RecordBatch<'_>, position| {
+                has_last_offset =
+                    !gaps && Some(batch.last_offset().plus(1)) == next_base && batch.crc_matches();
                 let (offset, timestamp) = (batch.base_offset(), batch.max_timestamp());
                 loaded.on_batch(base, offset, position, header_of(batch), timestamp);
                 visit(batch);
@@ -484,7 +488,13 @@ impl Log {
             if walked.end != wanted {
                 let mut state = self.state.borrow_mut();
                 let segment = &mut state.segments[index];
-                segment.corrupt_at = Some(walked.end);
+                if has_last_offset {
+                    // As for the scanner, a sealed segment ends with its last offset.
+                    segment.end = walked.end;
+                    self.note_rewritten(base);
+                } else {
+                    segment.corrupt_at = Some(walked.end);
+                }
                 segment.index.get_or_insert(loaded);
                 return Ok(());
             }

@@ -99,9 +99,7 @@ impl Log {
         }
         self.begin_flush().await;
         let written = self.refill_file(corrupt, &batches[..len]).await;
-        // A move in progress must copy this segment again.
-        let base = self.state.borrow().segments[corrupt.segment].base;
-        self.rewritten_from.set(self.rewritten_from.get().into_iter().chain([base]).min());
+        self.note_rewritten(self.state.borrow().segments[corrupt.segment].base);
         self.end_flush(written).map(|()| fitted)
     }
 

@@ -253,7 +253,7 @@ impl Log {
         state.check();
         state.segments[index].check();
         self.cleaned_to.set(None);
-        self.rewritten_from.set(self.rewritten_from.get().into_iter().chain([place.segment]).min());
+        self.note_rewritten(place.segment);
         self.count_slabs(state);
         if place.position > 0 {
             let kept = gone.remove(0);

@@ -561,7 +561,7 @@ fn compaction_of_cached_segments_regularly_yields_to_other_tasks() {
 }
 
 /// Compacts all closed segments, with a `delete.retention.ms` of 10.
-async fn compact_at(log: &Log, now_ms: i64) {
+pub(crate) async fn compact_at(log: &Log, now_ms: i64) {
     let plan = CompactionPlan {
         below: log.log_end(),
         now_ms,

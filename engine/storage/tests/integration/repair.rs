@@ -1,13 +1,17 @@
 //! Tests that a repair keeps every intact batch after several faults, and that recovery reports the
 //! records that it cannot vouch for.
 
+use crate::log::compact_at;
 use crate::space::{append, batch, flush_all, partition, simulate, start};
 use model::record_batch::stored_prefix;
-use model::{BatchBuilder, BrokerId, Compression, LeaderEpoch, LogSettings, Offset, RecordBatch};
+use model::{
+    BatchBuilder, BrokerId, Compression, LeaderEpoch, LogSettings, Offset, RecordBatch, Retention,
+};
 use runtime::random::Random;
 use runtime::simulated::{Disk, Simulation};
 use runtime::{Io, Runtime};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use storage::directory::data_dir::DataDir;
 use storage::directory::doubts::{self, Doubt};
 use storage::tools::inspect::inspect;
@@ -74,10 +78,14 @@ async fn write_log(random: &mut Random, with_journal: bool, embeds: bool) -> Off
     log.log_end()
 }
 
+async fn open_log() -> Result<Rc<Log>, StorageError> {
+    let (home, found) = start(true).await;
+    Ok(Log::open(&home, partition(0), SETTINGS, &found.notes_of(partition(0))).await?.0)
+}
+
 /// The batches with records that recovery and reads return, and the log end offset.
 async fn read_log() -> Result<(Vec<Vec<u8>>, Offset), StorageError> {
-    let (home, found) = start(true).await;
-    let (log, _) = Log::open(&home, partition(0), SETTINGS, &found.notes_of(partition(0))).await?;
+    let log = open_log().await?;
     let (mut all, mut next) = (Vec::new(), Offset::ZERO);
     while next < log.log_end() {
         let mut out = Vec::new();
@@ -150,6 +158,31 @@ fn corruption_in_a_closed_log_without_a_journal_is_no_torn_write() {
     assert!(!simulate(&disk, repair(Mode::Execute)));
     let (served, next) = simulate(&disk, read_log()).unwrap();
     assert_eq!((served.len(), next), (59, end));
+}
+
+#[test]
+fn bytes_after_the_last_offset_of_a_sealed_segment_are_ignored() {
+    for stray in [[b'Z'; 70], [0; 70]] {
+        let disk = Disk::default();
+        simulate(&disk, write_log(&mut Random::new(1), true, false));
+        let (path, before) = (&segments(&disk)[0], simulate(&disk, read_log()).unwrap());
+        let length = disk.copy_of(path).bytes().len() as u64;
+        disk.lose_length(path, length + 70);
+        disk.scribble(path, length, &stray);
+        assert!(!simulate(&disk, repair(Mode::Check)));
+        assert!(simulate(&disk, read_log()).unwrap() == before);
+        simulate(&disk, async {
+            let log = open_log().await.unwrap();
+            let retention = Retention { age_ms: Some(1), bytes: None };
+            let start = log.retained(retention, i64::MAX, log.log_end()).await.unwrap();
+            assert_eq!(start, Some(log.log_end()));
+        });
+        simulate(&disk, async {
+            let log = open_log().await.unwrap();
+            log.home().journal().unwrap().begin().await.unwrap();
+            compact_at(&log, 0).await;
+        });
+    }
 }
 
 /// A disk that crashed right after it acknowledged this many batches that bypass the journal.
