@@ -362,7 +362,9 @@ impl Run {
         disk.set_capacity(Some(used.sum::<u64>() + LARGE_BYTES as u64));
         let is_full = (0..100).any(|_| {
             self.write("retained", LARGE_BYTES);
-            self.nodes.health().is_err_and(|why| why.contains("log-directories"))
+            // The follower still has preallocated space while it stays in the ISR.
+            let checks = ["log-directories", "under-replicated"];
+            self.nodes.health().is_err_and(|why| checks.iter().all(|check| why.contains(check)))
         });
         assert!(is_full, "health does not report the full disk");
         // The follower leaves the ISR before the bucket gets further records.
@@ -375,6 +377,7 @@ impl Run {
             disk.files().iter().any(|(path, _)| *path == segment),
             "retention keeps the segment"
         );
+        assert!(self.nodes.health().is_err(), "the disk stays full");
         self.configure("retained", &[("local.retention.bytes", "1")]);
     }
 
