@@ -221,6 +221,17 @@ impl Head {
         &self.entries[self.entries.partition_point(|entry| entry.end <= offset)..]
     }
 
+    /// Estimates the size of the records from an offset on. The object that holds the offset counts
+    /// in proportion to its offsets.
+    #[must_use]
+    pub fn bytes_from(&self, offset: Offset) -> u64 {
+        let bytes = |entry: &Entry| {
+            let share = entry.end.since(offset) as f64 / entry.end.since(entry.base()) as f64;
+            (entry.data_bytes as f64 * share.min(1.0)) as u64
+        };
+        self.entries_from(offset).iter().map(bytes).sum()
+    }
+
     /// The leader epoch of the last batch.
     #[must_use]
     pub fn last_epoch(&self) -> Option<LeaderEpoch> {

@@ -73,6 +73,12 @@ fn head_supersedes_only_deleted_offsets_and_those_of_present_objects_with_record
 }
 
 #[test]
+fn size_from_an_offset_includes_a_part_of_its_object() {
+    let sizes = [0, 15, 20, 30].map(|offset| head().bytes_from(Offset(offset)));
+    assert_eq!(sizes, [300, 150, 100, 0]);
+}
+
+#[test]
 fn retention_deletes_whole_objects_from_the_start() {
     let retained = |head: &Head, age_ms, bytes, unuploaded| {
         head.retained(Offset(5), Retention { age_ms, bytes }, unuploaded, 3500, |_| None).0

@@ -38,8 +38,7 @@ fn blocked_in(shard: &Shard, hosted: &HostedPartition, topic: &TopicImage) -> Op
 
 /// What `local.retention.bytes` leaves for a follower's log after the uploaded records that it lacks.
 fn after_catching_up(hosted: &HostedPartition, retention: Retention, head: &Head) -> Retention {
-    let lacked = head.entries.iter().filter(|entry| entry.base() >= hosted.log.log_end());
-    let lacked_bytes = lacked.map(|entry| entry.data_bytes).sum();
+    let lacked_bytes = head.bytes_from(hosted.log.log_end());
     Retention {
         bytes: retention.bytes.map(|bytes| bytes.saturating_sub(lacked_bytes)),
         ..retention
