@@ -3,8 +3,8 @@
 
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::remote_log;
-use crate::remote_storage::{agreement, eviction};
-use crate::replication::resync;
+use crate::remote_storage::agreement;
+use crate::remote_storage::eviction::{self, discard};
 use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use config::logging::{info, warning};
@@ -18,22 +18,6 @@ use remote_storage::{Head, Writer};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
-
-/// Replaces a replica that has records with an empty one, unless its log grows beyond `log_end_max`
-/// meanwhile. The next round of tiered storage maintenance handles the empty replica.
-pub(super) async fn discard(
-    shard: &Rc<Shard>,
-    hosted: &HostedPartition,
-    epoch: LeaderEpoch,
-    log_end_max: Offset,
-) -> Result<(), Failure> {
-    let precondition = resync::Precondition { epoch: Some(epoch), log_end_max };
-    resync::recreate(shard, hosted.id, Some(precondition))
-        .await
-        .map_err(|why| Failure::Local(why.into()))?;
-    shard.membership.changed.notify();
-    Ok(())
-}
 
 /// Makes a replica's log continue at the end offset of `head` (the partition's manifest in the
 /// bucket), unless the log no longer ends at `log_end`.

@@ -6,7 +6,7 @@
 
 use crate::cluster::peers;
 use crate::partitions::hosted_partition::HostedPartition;
-use crate::remote_storage::bootstrap;
+use crate::remote_storage::eviction;
 use crate::shard::shard::Shard;
 use config::logging::event;
 use metadata::image::{PartitionImage, TopicImage};
@@ -82,7 +82,7 @@ pub(super) async fn copy_again(
         hosted.warn_limited(&event!(
             "Tiering was disabled, so the replica copies the leader's whole log."
         ));
-        bootstrap::discard(shard, hosted, epoch, hosted.log.log_end()).await?;
+        eviction::discard(shard, hosted, epoch, hosted.log.log_end()).await?;
     }
     Ok(())
 }

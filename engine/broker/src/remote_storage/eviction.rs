@@ -4,7 +4,8 @@
 //! values, and a consumer that read one there could miss its tombstone in the bucket.
 
 use crate::partitions::hosted_partition::{HostedPartition, Role};
-use crate::remote_storage::{agreement, bootstrap, reads};
+use crate::remote_storage::{agreement, reads};
+use crate::replication::resync;
 use crate::shard::shard::Shard;
 use config::logging::info;
 use metadata::image::TopicImage;
@@ -13,6 +14,7 @@ use remote_storage::Head;
 use remote_storage::failure::{Failure, unless_lost};
 use remote_storage::objects::Archive;
 use runtime::clock;
+use std::rc::Rc;
 use std::time::Duration;
 
 async fn expired(
@@ -68,6 +70,22 @@ async fn check_objects(
         let key = archive.layout.object(hosted.id, entry.name);
         return Err(Failure::Mismatch(format!("the object {key} is missing or corrupt; {remedy}")));
     }
+    Ok(())
+}
+
+/// Replaces a replica that has records with an empty one, unless its log grows beyond `log_end_max`
+/// meanwhile. The next round of tiered storage maintenance handles the empty replica.
+pub(super) async fn discard(
+    shard: &Rc<Shard>,
+    hosted: &HostedPartition,
+    epoch: LeaderEpoch,
+    log_end_max: Offset,
+) -> Result<(), Failure> {
+    let precondition = resync::Precondition { epoch: Some(epoch), log_end_max };
+    resync::recreate(shard, hosted.id, Some(precondition))
+        .await
+        .map_err(|why| Failure::Local(why.into()))?;
+    shard.membership.changed.notify();
     Ok(())
 }
 
@@ -152,7 +170,7 @@ pub(super) async fn evict(
     shard.check_cleanup_settings(topic)?;
     shard.node.remote.pause.check()?;
     match blocked.filter(|_| is_discarded) {
-        Some(epoch) => bootstrap::discard(&shard.rc(), hosted, epoch, end).await?,
+        Some(epoch) => discard(&shard.rc(), hosted, epoch, end).await?,
         None => hosted.evict(end).await?,
     }
     info!("Evicted tiered segments.", partition = hosted.name, local_log_start_offset = end);
