@@ -486,8 +486,7 @@ impl Log {
             };
             let walked = walk(&path, &file, plan(from, wanted), count_in).await?;
             if walked.end != wanted {
-                let mut state = self.state.borrow_mut();
-                let segment = &mut state.segments[index];
+                let segment = &mut self.state.borrow_mut().segments[index];
                 if has_last_offset {
                     // As for the scanner, a sealed segment ends with its last offset.
                     segment.end = walked.end;
