@@ -35,6 +35,7 @@ mod nanos;
 pub mod notify;
 mod op;
 mod open_options;
+pub mod pacer;
 pub mod page_cache;
 mod pages;
 mod pipe;

@@ -4,7 +4,7 @@
 
 use crate::observe::stages::Stage;
 use crate::partitions::hosted_partition::Host;
-use crate::partitions::hosted_partition::HostedPartition;
+use crate::partitions::hosted_partition::{HostedPartition, Role};
 use config::logging::{error, event, warning};
 use metadata::effective_config::Flushing;
 use model::ErrorCode;
@@ -121,8 +121,17 @@ impl HostedPartition {
     }
 
     async fn flush(&self, host: &impl Host, durable: bool) -> Option<storage::StorageError> {
+        let is_lagging = || self.is_lagging.get() && self.role() == Role::Follower;
+        let is_background = is_lagging();
+        if is_background {
+            Box::pin(self.log.write_in_background(|| is_lagging() && !self.closing.get())).await;
+        }
+        let is_awaited = durable && !is_background || !self.written_waiters.borrow().is_empty();
         let (began, durable) = (clock::now(), durable || self.log.prefers_journal());
         let failure = self.log.flush(durable).await.err();
+        if is_awaited {
+            self.log.home().pacer().on_flush(began, clock::now());
+        }
         host.stages().ended(if durable { Stage::Sync } else { Stage::Write }, began);
         failure
     }

@@ -119,6 +119,8 @@ pub(crate) struct HostedPartition {
     /// Set by `repair` when the corruption cannot be repaired in place. The replica is then
     /// reported as lost and stops fetching, so that it can be replicated from scratch.
     pub(crate) needs_resync: Cell<bool>,
+    /// Set while this follower lacks committed records, so that no producer waits for its writes.
+    pub(crate) is_lagging: Cell<bool>,
     /// The replica fetches that wait for more written records.
     pub(super) replica_waiters: RefCell<Vec<Token>>,
     pub(super) idle_followers: RefCell<Vec<IdleFollower>>,
@@ -173,6 +175,7 @@ impl HostedPartition {
             role: Cell::new(role),
             in_sync: RefCell::default(),
             needs_resync: Cell::new(false),
+            is_lagging: Cell::new(false),
             replica_waiters: RefCell::default(),
             idle_followers: RefCell::default(),
             written_waiters: RefCell::default(),

@@ -273,7 +273,7 @@ async fn cut(
     while builder.end() < below && builder.bytes() < object_bytes {
         let from = builder.end();
         leader.check()?;
-        log.home().pacer().paced(log.read_disk(from, READ_BYTES, below, &mut pieces)).await?;
+        log.home().paced(READ_BYTES, log.read_disk(from, READ_BYTES, below, &mut pieces)).await?;
         let written_ms = log.last_write_at(from).min(clock::unix_ms());
         let joined = (pieces.len() > 1)
             .then(|| pieces.iter().map(|piece| &piece[..]).collect::<Vec<_>>().concat());

@@ -2,7 +2,6 @@
 //! its logs share.
 
 use crate::StorageError;
-use crate::directory::pacer::Pacer;
 use crate::directory::reserve::Reserve;
 use crate::directory::sync_behind::SyncBehind;
 use crate::directory::tenant::Tenant;
@@ -14,8 +13,10 @@ use model::limits::{DISK_BLOCK_BYTES, INDEX_INTERVAL_BYTES};
 use model::{DirectoryId, Offset, TopicPartition};
 use runtime::budget::{Budget, Held};
 use runtime::buffer::{ChunkPool, DiskRange, SharedBytes};
+use runtime::pacer::Pacer;
+use runtime::turns::Turns;
 use runtime::{Slice, fs};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -31,7 +32,7 @@ const OPEN_FILES_MAX: usize = 2_000;
 /// logs.
 const KEPT_OPEN_MAX: usize = 64;
 
-/// The most bytes that one read returns from disk, unless the first batch is larger.
+/// The most bytes that one read copies from disk, unless the first batch is larger.
 pub(crate) const DISK_READ_BYTES: usize = 1024 * 1024;
 /// The size of a read buffer: `DISK_READ_BYTES`, plus the distance from the preceding index entry
 /// and block alignment.
@@ -143,7 +144,9 @@ pub struct LogDir {
     pub(crate) corruptions: RefCell<BTreeMap<TopicPartition, (Offset, RangeInclusive<u32>)>>,
     /// Limits the bytes that this shard's logs in the directory have written without an fsync.
     pub(crate) sync_behind: Rc<SyncBehind>,
-    pacer: Pacer,
+    pacer: RefCell<Arc<Pacer>>,
+    /// The queue of the logs that write in the background.
+    pub(crate) background_writes: Rc<Turns<()>>,
     /// Its reference count is the number of flushes without an fsync in progress, plus one.
     pub(crate) writing: Rc<()>,
     /// The same for the flushes that fsync their segment.
@@ -216,7 +219,8 @@ impl LogDir {
             shared_lists: RefCell::default(),
             corruptions: RefCell::default(),
             sync_behind: SyncBehind::new(),
-            pacer: Pacer::default(),
+            pacer: RefCell::default(),
+            background_writes: Rc::default(),
             writing: Rc::default(),
             syncing: Rc::default(),
             needs_sync: Cell::new(false),
@@ -230,9 +234,10 @@ impl LogDir {
         })
     }
 
-    /// Makes this shard follow the write policy that all shards of the directory share.
+    /// Makes this shard follow the write policy and the pacer that all shards of the directory share.
     pub fn share_policy(&self, policy: &Arc<SharedPolicy>, shard: usize) {
         self.policy.join(policy, shard);
+        self.pacer.replace(Arc::clone(&policy.pacer));
     }
 
     /// The path of the log directory.
@@ -269,11 +274,16 @@ impl LogDir {
         self.journal.as_ref()
     }
 
-    /// The pacer that slows background I/O in this directory, such as compaction, while durable
-    /// flushes are in progress.
+    /// The pacer of the directory's background I/O.
     #[must_use]
-    pub fn pacer(&self) -> &Pacer {
-        &self.pacer
+    pub fn pacer(&self) -> Ref<'_, Arc<Pacer>> {
+        self.pacer.borrow()
+    }
+
+    /// Runs a background operation on about `bytes`, and then pauses if producers need the disk.
+    pub async fn paced<T>(&self, bytes: usize, operation: impl Future<Output = T>) -> T {
+        let pacer = Arc::clone(&self.pacer());
+        pacer.paced(bytes, operation).await
     }
 
     /// Whether the directory is online.

@@ -16,7 +16,6 @@ pub mod log_manager;
 pub(crate) mod moves;
 pub mod notes;
 pub(crate) mod open_file;
-pub mod pacer;
 pub mod preallocation;
 pub mod quarantine;
 pub mod reserve;

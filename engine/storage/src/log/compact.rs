@@ -709,7 +709,7 @@ impl Log {
                 self.yield_if_due(&mut scan, cleaning.plan).await;
                 rest = tail;
             }
-            self.home().pacer().paced(out.write(false)).await?;
+            self.home().paced(bytes.len(), out.write(false)).await?;
         }
         Ok(())
     }
@@ -763,7 +763,7 @@ impl Log {
                 let index = self.index_of(scan.source).ok_or(Stop::Cancelled)?;
                 Ok::<_, Stop>(self.read_window(index, scan.position, scan.window.min(left)).await?)
             };
-            let bytes = self.home().pacer().paced(read).await?;
+            let bytes = self.home().paced(scan.window.min(left), read).await?;
             let first = RecordBatch::total_bytes(&bytes).unwrap_or(0);
             if (1..=bytes.len()).contains(&first) {
                 if RecordBatch::split_first(&bytes).is_err() {

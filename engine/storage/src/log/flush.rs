@@ -42,7 +42,6 @@ impl Log {
     /// is offline.
     pub async fn flush(&self, durable: bool) -> Result<Flushed, StorageError> {
         let home = self.home();
-        let _flushing = durable.then(|| home.pacer().flushing());
         let _writing = (!durable).then(|| Rc::clone(&home.writing));
         // One of many logs rarely gets a second append within a frame.
         if home.policy.holds_groups()

@@ -4,6 +4,7 @@
 
 pub(crate) mod aborted_spans;
 mod background_sync;
+mod background_write;
 pub mod cache_budget;
 pub(crate) mod compact;
 mod compacted_offsets;

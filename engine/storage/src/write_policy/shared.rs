@@ -5,6 +5,7 @@ use super::disk_profile::Limit;
 use super::policy::{Decision, Mode, WritePolicy};
 use super::window::{FlushSize, PROMPT_NS, Write, WriteKind};
 use runtime::clock::{self, Nanos};
+use runtime::pacer::Pacer;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,18 +26,21 @@ const ZEROED_FRAME_BYTES_MAX: u64 = 256 * 1024;
 
 /// The write policy of a log directory, which all shards share.
 #[derive(Debug, Default)]
-pub struct SharedPolicy(Mutex<WritePolicy>);
+pub struct SharedPolicy {
+    writes: Mutex<WritePolicy>,
+    pub(crate) pacer: Arc<Pacer>,
+}
 
 impl SharedPolicy {
     /// What has limited the directory's writes during the last seconds, if anything has.
     #[must_use]
     pub fn limit(&self) -> Option<Limit> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).limit(clock::now())
+        self.writes.lock().unwrap_or_else(PoisonError::into_inner).limit(clock::now())
     }
 
     /// Makes the directory write in one mode, so that a simulation can cover or compare the modes.
     pub fn fix(&self, mode: Mode) {
-        let mut policy = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut policy = self.writes.lock().unwrap_or_else(PoisonError::into_inner);
         policy.decision = Decision { mode, tick_ns: PROMPT_NS, ..Decision::default() };
         policy.decision.lacks_bandwidth = mode == Mode::Segment;
         policy.is_fixed = true;
@@ -182,7 +186,7 @@ impl PolicyLink {
         writes.push(write);
         let is_due = ended.since(self.reported_at.get()) >= PROMPT_NS;
         if (is_slow || is_due || writes.len() >= REPORTED_WRITES)
-            && let Ok(mut policy) = shared.0.try_lock()
+            && let Ok(mut policy) = shared.writes.try_lock()
         {
             writes.drain(..).for_each(|write| policy.on_write(&write));
             self.decision.set(policy.decision);
