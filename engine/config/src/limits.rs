@@ -27,6 +27,8 @@ pub struct FetchSettings {
     pub response_bytes_max: i32,
     /// `weir.fetch.check.crcs`.
     pub checks_crcs: bool,
+    /// `num.replica.fetchers`.
+    pub replica_fetchers: i32,
     /// `replica.fetch.response.max.bytes`.
     pub replica_response_bytes_max: i32,
     /// `replica.fetch.max.bytes`.
@@ -89,6 +91,7 @@ impl Values {
         FetchSettings {
             response_bytes_max: number("fetch.max.bytes"),
             checks_crcs: self.flag("weir.fetch.check.crcs"),
+            replica_fetchers: number("num.replica.fetchers"),
             // A fetch always returns its first batch, so a limit of 0 means the same as 1.
             replica_response_bytes_max: number("replica.fetch.response.max.bytes").max(1),
             replica_partition_bytes_max: number("replica.fetch.max.bytes").max(1),

@@ -481,6 +481,9 @@ settings! {
     "weir.replica.slow.ms" = "2000", Int("MS", 0, INT_MAX),
     "A follower or leader that delays acks=all writes for this time leaves the ISR temporarily, \
      if enough other replicas keep up. 0 disables this.";
+    "num.replica.fetchers" = "1", Int("N", 1, 64),
+    "The number of connections over which each active shard fetches its in-sync partitions from one \
+     leader. Lagging partitions use as many further connections. A shadow uses one.";
     "replica.fetch.max.bytes" = "1048576", Int("BYTES", 0, INT_MAX),
     "The number of bytes that a follower fetches per partition; a larger first batch is still \
      returned.";

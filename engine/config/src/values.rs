@@ -22,7 +22,7 @@ pub(super) const SYNONYMS: [(&str, &str, i64); 6] = [
 /// In Kafka, -1 means that these settings are not set.
 const UNSET_BY_MINUS_ONE: [&str; 3] = ["queued.max.request.bytes", "broker.id", "node.id"];
 /// Kafka accepts a wider range for these settings. Weir uses its nearest value and logs a warning.
-const CLAMPED: [&str; 14] = [
+const CLAMPED: [&str; 15] = [
     "connection.failed.authentication.delay.ms",
     "controller.quorum.election.timeout.ms",
     "controller.quorum.fetch.timeout.ms",
@@ -33,6 +33,7 @@ const CLAMPED: [&str; 14] = [
     "log.cleaner.dedupe.buffer.size",
     "max.incremental.fetch.session.cache.slots",
     "metadata.log.max.record.bytes.between.snapshots",
+    "num.replica.fetchers",
     "queued.max.request.bytes",
     "replica.fetch.wait.max.ms",
     "replica.high.watermark.checkpoint.interval.ms",

@@ -22,6 +22,8 @@ pub const FETCH_LINGER: &str = "weir.fetch.linger.ms";
 pub const PER_IP: &str = "max.connections.per.ip";
 /// The addresses that have their own limit.
 pub const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
+/// The number of replica fetchers for each leader and active shard.
+pub const REPLICA_FETCHERS: &str = "num.replica.fetchers";
 /// The interval at which the log cleaner looks for logs to compact.
 pub const CLEANER_BACKOFF: &str = "log.cleaner.backoff.ms";
 /// The log cleaner's memory per shard.
@@ -112,6 +114,13 @@ pub(crate) const BROKER_SETTINGS: &[TopicSetting] = &[
         about: "The maximum bytes per second that a broker downloads from the object store",
     },
     TopicSetting {
+        name: REPLICA_FETCHERS,
+        from_broker: None,
+        default: "1",
+        kind: Kind::Number(1, i32::MAX as i64),
+        about: "The number of replica fetchers for each leader and active shard",
+    },
+    TopicSetting {
         name: CLEANER_BACKOFF,
         from_broker: None,
         default: "15000",
@@ -170,7 +179,7 @@ pub(crate) const BROKER_SETTINGS: &[TopicSetting] = &[
 ];
 
 /// The settings that are dynamic in Kafka and have no effect in Weir, with their types.
-const IGNORED_KINDS: [(&str, Kind); 48] = [
+const IGNORED_KINDS: [(&str, Kind); 47] = [
     ("background.threads", Kind::Number(1, i32::MAX as i64)),
     ("compression.gzip.level", Kind::Number(-1, 9)),
     ("compression.lz4.level", Kind::Number(1, 17)),
@@ -194,7 +203,6 @@ const IGNORED_KINDS: [(&str, Kind); 48] = [
     ("num.io.threads", Kind::Number(1, i32::MAX as i64)),
     ("num.network.threads", Kind::Number(1, i32::MAX as i64)),
     ("num.recovery.threads.per.data.dir", Kind::Number(1, i32::MAX as i64)),
-    ("num.replica.fetchers", Kind::Number(1, i32::MAX as i64)),
     ("principal.builder.class", Kind::Text),
     ("remote.fetch.max.wait.ms", Kind::Number(1, i32::MAX as i64)),
     ("remote.log.index.file.cache.total.size.bytes", Kind::Number(0, i64::MAX)),

@@ -6,6 +6,7 @@
 pub(crate) mod alter_isr;
 pub(crate) mod bucket;
 pub(crate) mod checkpoint;
+mod division;
 pub(crate) mod fetcher_manager;
 pub(crate) mod leader_throttle;
 pub(crate) mod log_dir_mover;

@@ -1,7 +1,7 @@
 //! The replica fetcher's side of a fetch session (KIP-227).
 
 use crate::partitions::hosted_partition::{HostedPartition, Role};
-use crate::replication::source::Source;
+use crate::replication::source::{FetcherId, Source};
 use crate::shard::shard::Shard;
 use model::{LeaderEpoch, Offset, TopicName, TopicPartition};
 use partition::Position;
@@ -18,14 +18,14 @@ pub(crate) struct FetchTarget {
 }
 
 impl FetchTarget {
-    /// Returns the partition if that broker leads it and this shard's replica is able to fetch.
+    /// Returns the partition if it belongs to that fetcher and this shard's replica is able to fetch.
     pub(crate) fn of(
         shard: &Shard,
         source: &Source,
-        broker: i32,
+        fetcher: FetcherId,
         id: TopicPartition,
     ) -> Option<Self> {
-        let led = source.partitions.get(&id).filter(|one| one.leader == broker)?;
+        let led = source.partitions.get(&id).filter(|one| one.fetcher() == fetcher)?;
         let hosted = shard.replica(id)?;
         let can_fetch =
             hosted.role() != Role::Leader && !hosted.log.is_offline() && !hosted.awaits_repair();
@@ -62,6 +62,8 @@ pub(crate) struct SessionPartition {
     /// The replica's position at the time of the request. A response applies only if the log still
     /// ends there.
     pub(crate) at: Position,
+    /// Whether the request only asks for the high watermark, with the smallest size limit.
+    pub(crate) is_probe: bool,
 }
 
 impl SessionPartition {
@@ -120,16 +122,31 @@ impl Session {
     }
 
     /// Adds a partition to the next request, unless the leader's session already has the same
-    /// position.
-    pub(crate) fn update(&mut self, one: FetchTarget, from: Offset, changes: &mut Changes) {
+    /// position. The first request of a new replica is a probe, because its backlog would delay the
+    /// in-sync partitions.
+    pub(crate) fn update(
+        &mut self,
+        one: FetchTarget,
+        from: Offset,
+        is_new_replica: bool,
+        changes: &mut Changes,
+    ) {
+        let is_probe = is_new_replica && !self.partitions.contains_key(&one.id);
         let (at, log_start) = (one.position(), one.hosted.log_start());
         let is_same = |old: &Rc<SessionPartition>| {
-            (old.from, old.at, old.log_start) == (from, at, log_start)
+            (old.from, old.at, old.log_start, old.is_probe) == (from, at, log_start, is_probe)
                 && old.hosted.as_ptr() == Rc::as_ptr(&one.hosted)
         };
         if !self.partitions.get(&one.id).is_some_and(is_same) {
             let hosted = Rc::downgrade(&one.hosted);
-            let entry = Rc::new(SessionPartition { topic: one.topic, hosted, from, log_start, at });
+            let entry = Rc::new(SessionPartition {
+                topic: one.topic,
+                hosted,
+                from,
+                log_start,
+                at,
+                is_probe,
+            });
             self.partitions.insert(one.id, Rc::clone(&entry));
             changes.updated.push(entry);
         }

@@ -1,7 +1,7 @@
 //! The state that a shard's replica fetchers share about their source cluster.
 
 use crate::replication::session::FetchTarget;
-use crate::replication::source::Source;
+use crate::replication::source::{FetcherId, Source};
 use crate::shard::shard::Shard;
 use model::TopicPartition;
 use runtime::notify::Notify;
@@ -22,8 +22,8 @@ pub(crate) struct View {
     /// Set when a fetcher gets an error that calls for a metadata refresh.
     pub(crate) is_stale: Cell<bool>,
     pub(crate) changed: Notify,
-    /// The source brokers that have a running fetcher.
-    pub(crate) fetchers: RefCell<BTreeSet<i32>>,
+    /// The running fetchers.
+    pub(crate) fetchers: RefCell<BTreeSet<FetcherId>>,
     /// A shadow's lag in records, for each partition of this shard.
     lags: RefCell<BTreeMap<TopicPartition, i64>>,
     /// This shard's contribution to the count of partitions that no shard fetches.
@@ -52,7 +52,7 @@ impl View {
         let (mut left_out, before) = (0, Rc::clone(&self.source.borrow()));
         for (&id, one) in source.partitions.iter() {
             let is_fetched = source.brokers.contains_key(&one.leader)
-                && FetchTarget::of(shard, source, one.leader, id).is_some();
+                && FetchTarget::of(shard, source, one.fetcher(), id).is_some();
             // Shard 0 adds every partition, and each shard subtracts those that it fetches.
             left_out += i64::from(shard.id() == 0) - i64::from(is_fetched);
             let has_moved = before.partitions.get(&id).is_none_or(|was| was.leader != one.leader);

@@ -11,6 +11,7 @@ mod topics;
 
 use crate::error::BrokerError;
 use crate::replication::replica_fetcher::ReplicaFetcher;
+use crate::replication::source::FetcherId;
 use crate::replication::source_view::{self, View};
 use crate::shard::shard::Shard;
 use client::{Cluster, Settings};
@@ -107,7 +108,8 @@ async fn refresh(
         topics.take_over(shard, cluster, &source).await?;
     }
     for (broker, address) in &source.brokers {
-        if view.fetchers.borrow_mut().insert(*broker) {
+        let id = FetcherId { broker: *broker, number: 0 };
+        if view.fetchers.borrow_mut().insert(id) {
             if shard.id() == 0 {
                 info!(
                     "Started replicating from a source broker.",
@@ -119,7 +121,7 @@ async fn refresh(
                 Rc::clone(shard),
                 Rc::clone(view),
                 settings.clone(),
-                *broker,
+                id,
                 FetchMode::Client,
             ));
         }

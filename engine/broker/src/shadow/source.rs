@@ -25,11 +25,15 @@ pub(super) async fn fetch_metadata(cluster: &mut Cluster) -> Result<(Source, boo
             return Err(ErrorKind::Malformed
                 .with(format!("the source reports the invalid topic name {name:?}")));
         };
-        let mut partitions =
-            vec![
-                SourcePartition { topic: name.clone(), leader: 0, leader_epoch: None };
-                topic.partitions.len()
-            ];
+        let mut partitions = vec![
+            SourcePartition {
+                topic: name.clone(),
+                leader: 0,
+                leader_epoch: None,
+                fetcher_number: 0
+            };
+            topic.partitions.len()
+        ];
         for reported in topic.partitions {
             let index = usize::try_from(reported.partition_index).ok();
             let Some(place) = index.and_then(|index| partitions.get_mut(index)) else {
@@ -50,6 +54,7 @@ pub(super) async fn fetch_metadata(cluster: &mut Cluster) -> Result<(Source, boo
     let brokers = cluster.nodes().iter().map(at).collect();
     Ok((
         Source {
+            fetchers: BTreeMap::new(),
             cluster_id: response.cluster_id.unwrap_or_default(),
             brokers,
             topics,

@@ -7,7 +7,7 @@ use config::logging::warning;
 use config::observability::{change_log_level, parse_log_level};
 use metadata::broker_settings::{
     CLEANER_BACKOFF, CLEANER_BUFFER, CONNECTIONS_MAX, CORDONED_DIRS, FETCH_LINGER,
-    PRODUCER_EXPIRATION,
+    PRODUCER_EXPIRATION, REPLICA_FETCHERS,
 };
 use metadata::image::MetadataImage;
 use metadata::log_level::LOG_LEVEL;
@@ -96,6 +96,12 @@ impl Shard {
     pub(crate) fn cleaner_map_bytes(&self) -> usize {
         let dynamic = self.image().dynamic_value::<usize>(CLEANER_BUFFER);
         dynamic.map_or(self.node.config.cleaner_map_bytes, |bytes| bytes.clamp(4096, 1 << 40))
+    }
+
+    /// The value of `num.replica.fetchers` that is in force with `image`.
+    pub(crate) fn replica_fetchers(&self, image: &MetadataImage) -> u8 {
+        let dynamic = image.dynamic_value(REPLICA_FETCHERS);
+        dynamic.unwrap_or(self.node.config.fetch.replica_fetchers).clamp(1, 64) as u8
     }
 
     /// The value of `producer.id.expiration.ms` that is in force.

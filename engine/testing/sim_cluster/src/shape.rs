@@ -65,7 +65,7 @@ impl Shape {
         let segment_bytes = any(&[1 << 10, 1 << 12, 1 << 16, 1 << 20]);
         // Busy clients with large records would slow the run without finding more.
         let padding_bytes_max = any(&[0, (segment_bytes / 3).min(1_500 * pace)]);
-        let settings = vec![
+        let mut settings = vec![
             ("log.segment.bytes", segment_bytes.to_string()),
             ("log.retention.ms", "-1".to_owned()),
             ("log.retention.check.interval.ms", any(&[40, 300]).to_string()),
@@ -77,6 +77,11 @@ impl Shape {
             ("metadata.log.max.record.bytes.between.snapshots", any(&[4096, 16384]).to_string()),
             ("weir.direct.io", (any(&[0, 1, 1]) == 1).to_string()),
         ];
+        if seed % 3 == 1 {
+            // With small fetches, every restarted replica uses the catch-up fetcher.
+            settings.push(("replica.fetch.max.bytes", "4096".to_owned()));
+            settings.push(("num.replica.fetchers", (1 + seed % 2).to_string()));
+        }
         let small = ("segment.bytes", "1024".to_owned());
         let kept = ("delete.retention.ms", any(&[100, 86_400_000]).to_string());
         let compacted = vec![small.clone(), ("cleanup.policy", "compact".to_owned()), kept];

@@ -5,6 +5,7 @@
 //! (unclean election, power failure), the replica truncates to match. A shadow limits such
 //! truncation, because it may hold the only remaining data.
 
+mod lagging;
 mod requests;
 mod responses;
 mod through_bucket;
@@ -15,8 +16,10 @@ use crate::partitions::hosted_partition::HostedPartition;
 use crate::partitions::replicated::now_ms;
 use crate::replication::bucket::lane::BucketLane;
 use crate::replication::bucket::limits::Limits;
+use crate::replication::division::Division;
 use crate::replication::remote_ranges::Lane;
 use crate::replication::session::{FetchTarget, Session};
+use crate::replication::source::FetcherId;
 use crate::replication::source_view::{self, View};
 use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
@@ -28,7 +31,8 @@ use partition::{FetchMode, Follower};
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -70,14 +74,32 @@ pub(super) enum FetchOutcome {
     Cancelled,
 }
 
-/// Replicates this shard's partitions from one source broker over one connection.
+/// One fetcher's view of the division between the main fetcher and the catch-up fetcher.
+#[derive(Clone, Default)]
+struct CatchUp {
+    division: Division,
+    /// The partitions that have recently caught up, each with the time until which it stays.
+    staying: Rc<RefCell<BTreeMap<TopicPartition, Nanos>>>,
+}
+
+/// A fetcher's part in each of the three divisions of its partitions. The default is the main fetcher,
+/// and any other is the second fetcher of exactly one division.
+#[derive(Default)]
+struct Lanes {
+    lane: Lane,
+    bucket: BucketLane,
+    catch_up: CatchUp,
+}
+
+/// Replicates some of this shard's partitions from one source broker over one connection.
 pub(crate) struct ReplicaFetcher {
     shard: Rc<Shard>,
     view: Rc<View>,
-    broker: i32,
+    id: FetcherId,
     mode: FetchMode,
     lane: Lane,
     bucket: BucketLane,
+    catch_up: CatchUp,
     connection: Connection,
     /// The source broker's address, and the settings for connections to it.
     address: String,
@@ -100,28 +122,46 @@ impl ReplicaFetcher {
         shard: Rc<Shard>,
         view: Rc<View>,
         settings: Settings,
-        broker: i32,
+        id: FetcherId,
         mode: FetchMode,
     ) {
-        Self::run_lane(shard, Rc::clone(&view), settings, broker, mode, Default::default()).await;
-        view.fetchers.borrow_mut().remove(&broker);
+        Self::run_lane(shard, Rc::clone(&view), settings, id, mode, Lanes::default()).await;
+        view.fetchers.borrow_mut().remove(&id);
+    }
+
+    /// Starts a second fetcher beside this one.
+    fn spawn(&self, lanes: Lanes) {
+        let (shard, view) = (Rc::clone(&self.shard), Rc::clone(&self.view));
+        let settings = self.settings.clone();
+        runtime::spawn(Self::run_lane(shard, view, settings, self.id, self.mode, lanes));
+    }
+
+    fn is_main(&self) -> bool {
+        !self.lane.is_consumer() && !self.bucket.is_bucket() && !self.catch_up.division.is_second()
+    }
+
+    /// Whether the partition belongs to the other fetcher of one of the divisions.
+    fn excludes(&self, id: TopicPartition) -> bool {
+        self.lane.excludes(id)
+            || self.bucket.division.excludes(id)
+            || self.catch_up.division.excludes(id)
     }
 
     async fn run_lane(
         shard: Rc<Shard>,
         view: Rc<View>,
         settings: Settings,
-        broker: i32,
+        id: FetcherId,
         mode: FetchMode,
-        (lane, bucket): (Lane, BucketLane),
+        Lanes { lane, bucket, catch_up }: Lanes,
     ) {
         let mut log_at = Nanos(0);
         loop {
             timer::next_turn().await;
-            let address = view.source.borrow().brokers.get(&broker).cloned();
+            let address = view.source.borrow().address_for(id).cloned();
             let Some(address) = address.filter(|_| !shard.is_stopping()) else { break };
             // The lag is unknown until the first response.
-            forget_lags(&shard, &view, broker);
+            forget_lags(&shard, &view, id);
             let opened = Connection::open(&address, &settings).await;
             let was_connected = opened.is_ok();
             let why = match opened {
@@ -130,10 +170,11 @@ impl ReplicaFetcher {
                     let mut fetcher = Self {
                         shard,
                         view,
-                        broker,
+                        id,
                         mode,
                         lane: lane.clone(),
                         bucket: bucket.clone(),
+                        catch_up: catch_up.clone(),
                         connection,
                         address,
                         settings: settings.clone(),
@@ -148,27 +189,29 @@ impl ReplicaFetcher {
                 }
                 Err(why) => why,
             };
-            // After any failure of the bucket fetcher, the direct one takes its partitions.
-            if bucket.is_bucket() || is_finished(&lane, &shard, &view, broker) {
+            // After any failure of these fetchers, the main one takes their partitions.
+            let is_second = bucket.is_bucket() || catch_up.division.is_second();
+            if is_second || is_finished(&lane, &shard, &view, id) {
                 break;
             }
             view.request_refresh();
             // A broker that is no longer a source, for example after a leader change, needs no
             // warning.
-            let is_over = !view.source.borrow().brokers.contains_key(&broker);
+            let is_over = view.source.borrow().address_for(id).is_none();
             // An unreachable broker is logged only once per `LOG_INTERVAL`.
             if !is_over && !shard.is_stopping() && (was_connected || clock::now() >= log_at) {
                 log_at = clock::now() + LOG_INTERVAL;
                 warning_of!(
                     None,
                     "The replica fetcher is reconnecting.",
-                    source_broker = broker,
+                    source_broker = id.broker,
                     reason = why
                 );
             }
             timer::sleep(Duration::from_millis(mode.backoff_ms())).await;
         }
         lane.on_end();
+        catch_up.division.on_end();
         bucket.on_end(clock::now(), Limits::of(&shard.node));
         if bucket.is_bucket() {
             view.changed.notify();
@@ -182,16 +225,19 @@ impl ReplicaFetcher {
         if let Err(why) = self.verify_source(&[]).await {
             return why;
         }
-        let (shard, view, broker) = (Rc::clone(&self.shard), Rc::clone(&self.view), self.broker);
+        let (shard, view, id) = (Rc::clone(&self.shard), Rc::clone(&self.view), self.id);
         loop {
-            let is_there =
-                self.view.source.borrow().brokers.get(&self.broker) == Some(&self.address);
+            let is_there = self.view.source.borrow().address_for(self.id) == Some(&self.address);
             if !is_there || self.shard.is_stopping() {
                 return ErrorKind::Unavailable
                     .with("the source's address changed, or this broker is stopping");
             }
             self.review_partitions();
-            if self.bucket.is_finished() || is_finished(&self.lane, &shard, &view, broker) {
+            self.review_lagging();
+            if self.bucket.division.is_finished()
+                || self.catch_up.division.is_finished()
+                || is_finished(&self.lane, &shard, &view, id)
+            {
                 return ErrorKind::Unavailable.with("this fetcher has no partitions left");
             }
             if let Some(renewal) = self.connection.renew_session()
@@ -199,7 +245,7 @@ impl ReplicaFetcher {
             {
                 return why;
             }
-            let on_silence = || forget_lags(&shard, &view, broker);
+            let on_silence = || forget_lags(&shard, &view, id);
             if let Err(why) =
                 source_view::await_source(&shard, pin!(self.fetch()), on_silence).await
             {
@@ -301,9 +347,13 @@ impl ReplicaFetcher {
             by_name.map(|requested| (&*requested.topic, requested.at.id.topic_id)).collect();
         let shard = Rc::clone(&self.shard);
         let body = frame.slice(frame.len() - body_bytes..frame.len());
-        let _route = shard.routes.enter(Traffic::Fetch, Scope::FetchResponse(body, version)).await;
+        // The wait can be long, so it holds no route.
+        self.until_durable().await;
+        let route = shard.routes.enter(Traffic::Fetch, Scope::FetchResponse(body, version)).await;
         self.process_response(&got, &names).await?;
         self.divide_partitions(&got, path);
+        drop(route);
+        self.return_caught_up(&got, &names).await;
         Ok(())
     }
 
@@ -327,36 +377,27 @@ impl ReplicaFetcher {
         self.follower.release(one.id);
         self.back_off(one.id);
         if let Some(lane) = self.lane.on_moved(one.id) {
-            let (shard, view) = (Rc::clone(&self.shard), Rc::clone(&self.view));
-            let settings = self.settings.clone();
-            runtime::spawn(Self::run_lane(
-                shard,
-                view,
-                settings,
-                self.broker,
-                self.mode,
-                (lane, BucketLane::default()),
-            ));
+            self.spawn(Lanes { lane, ..Lanes::default() });
         }
     }
 }
 
-fn is_finished(lane: &Lane, shard: &Shard, view: &View, broker: i32) -> bool {
-    lane.is_finished(|id| FetchTarget::of(shard, &view.source.borrow(), broker, id).is_some())
+fn is_finished(lane: &Lane, shard: &Shard, view: &View, fetcher: FetcherId) -> bool {
+    lane.is_finished(|id| FetchTarget::of(shard, &view.source.borrow(), fetcher, id).is_some())
 }
 
-/// Marks the lag of all partitions that this source broker leads as unknown.
-pub(super) fn forget_lags(shard: &Rc<Shard>, view: &View, broker: i32) {
-    led_by(shard, view, broker).for_each(|one| view.on_lag_unknown(shard, one.id));
+/// Marks the lag of all partitions of this fetcher as unknown.
+pub(super) fn forget_lags(shard: &Rc<Shard>, view: &View, fetcher: FetcherId) {
+    led_by(shard, view, fetcher).for_each(|one| view.on_lag_unknown(shard, one.id));
 }
 
-/// This shard's fetchable partitions that a source broker leads.
+/// This shard's fetchable partitions that belong to a fetcher.
 pub(super) fn led_by(
     shard: &Rc<Shard>,
     view: &View,
-    broker: i32,
+    fetcher: FetcherId,
 ) -> impl Iterator<Item = FetchTarget> {
     let source = Rc::clone(&view.source.borrow());
     let ids = source.partitions.keys();
-    Vec::from_iter(ids.filter_map(|id| FetchTarget::of(shard, &source, broker, *id))).into_iter()
+    Vec::from_iter(ids.filter_map(|id| FetchTarget::of(shard, &source, fetcher, *id))).into_iter()
 }

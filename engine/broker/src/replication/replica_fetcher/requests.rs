@@ -10,10 +10,10 @@ use crate::replication::bucket::downloads;
 use crate::replication::bucket::limits::{PARTITION_BYTES, RESPONSE_BYTES};
 use crate::replication::remote_ranges::CONSUMER_LIMITS;
 use crate::replication::session::{Changes, FetchTarget, SessionPartition};
-use crate::replication::source::Source;
+use crate::replication::source::{FetcherId, Source};
 use client::Connection;
 use client::{ClientError, ErrorKind};
-use model::{TopicPartition, TopicRef};
+use model::{Offset, TopicPartition, TopicRef};
 use partition::FetchMode;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
@@ -44,6 +44,7 @@ const QUIET_AFTER: u32 = 10;
 
 const QUIET_WAIT_MS: i32 = 2500;
 
+/// The longest wait of a fetch while another fetcher may hand a partition over, which waits for it.
 const HANDOVER_WAIT_MS: i32 = 100;
 
 /// A waiting fetch is cancelled when the leader gains partitions, at most once in this interval.
@@ -70,9 +71,9 @@ pub(super) fn quiet_wait_ms(lag_ms_max: u64) -> i32 {
     QUIET_WAIT_MS.min(within_lag).max(REPLICA_WAIT_MS)
 }
 
-/// Whether a broker has gained a leadership, or a new leader epoch, since `before`.
-fn leads_more(now: &Rc<Source>, before: &Rc<Source>, broker: i32) -> bool {
-    now.changes(before).any(|(_, new)| new.is_some_and(|new| new.leader == broker))
+/// Whether a fetcher has gained a partition, or a new leader epoch, since `before`.
+fn leads_more(now: &Rc<Source>, before: &Rc<Source>, fetcher: FetcherId) -> bool {
+    now.changes(before).any(|(_, new)| new.is_some_and(|new| new.fetcher() == fetcher))
 }
 
 impl ReplicaFetcher {
@@ -83,7 +84,8 @@ impl ReplicaFetcher {
         let mut changes = Changes::default();
         self.session.touched.extend(self.follower.on_time(now_ms()));
         self.session.touched.extend(self.lane.take_returned());
-        self.session.touched.extend(self.bucket.take_arrivals());
+        self.session.touched.extend(self.bucket.division.take_arrivals());
+        self.session.touched.extend(self.catch_up.division.take_arrivals());
         let mut wanted = Vec::new();
         if let Some(changed) = self.session.advance(&self.shard, &source) {
             if !changed.is_empty() {
@@ -92,7 +94,7 @@ impl ReplicaFetcher {
                 self.session.touched.extend(changed);
             }
             for id in std::mem::take(&mut self.session.touched) {
-                match FetchTarget::of(&self.shard, &source, self.broker, id) {
+                match FetchTarget::of(&self.shard, &source, self.id, id) {
                     Some(one) if !self.is_paused(id, now) => wanted.push(one),
                     _ => self.session.forget(id, &mut changes),
                 }
@@ -101,7 +103,7 @@ impl ReplicaFetcher {
             // A replica may have caught up with another leader meanwhile. It then must fsync before
             // it fetches.
             self.follower.retain_behind(|id, epoch| {
-                let now = FetchTarget::of(&self.shard, &source, self.broker, id);
+                let now = FetchTarget::of(&self.shard, &source, self.id, id);
                 now.is_some_and(|now| now.leader_epoch == epoch)
             });
             wanted = self.wanted(now);
@@ -126,25 +128,40 @@ impl ReplicaFetcher {
                 // The log may have unsynced records from the previous leader or from this replica's
                 // own leadership. The fetch offset would report them as durable.
                 self.unsynced.extend(UnsyncedAppend::unsynced(&one));
+                one.hosted.is_lagging.update(|was| was && self.catch_up.division.is_second());
             }
             let from = self.follower.fetch_offset(one.position());
-            self.session.update(one, from, &mut changes);
+            let is_new_replica = self.is_new_replica(&one);
+            self.session.update(one, from, is_new_replica, &mut changes);
         }
         Ok(changes)
+    }
+
+    /// Whether the main fetcher has a replica that is empty and outside the ISR, as after a reassignment.
+    fn is_new_replica(&self, one: &FetchTarget) -> bool {
+        let is_out_of_sync = || {
+            let image = self.shard.image();
+            let placed =
+                image.by_id.get(&one.id.topic_id).and_then(|it| it.placed(one.id.partition.0));
+            placed.is_some_and(|placed| !placed.in_sync.contains(&self.shard.node.id()))
+        };
+        one.hosted.log.log_end() == Offset::ZERO
+            && self.is_main()
+            && self.has_sessions(BY_ID)
+            && is_out_of_sync()
     }
 
     /// Whether a partition is left out of the next fetch. It is backing off, is throttled, or
     /// belongs to another fetcher of the same leader.
     fn is_paused(&self, id: TopicPartition, now: Nanos) -> bool {
         self.follower.is_backing_off(id)
-            || self.lane.excludes(id)
-            || self.bucket.excludes(id)
+            || self.excludes(id)
             || self.shard.node.throttles.follower.is_spent(now) && self.is_subject_to_throttle(id)
     }
 
     /// This shard's partitions that the source broker leads, except the paused ones.
     pub(super) fn wanted(&self, now: Nanos) -> Vec<FetchTarget> {
-        let led = led_by(&self.shard, &self.view, self.broker);
+        let led = led_by(&self.shard, &self.view, self.id);
         let mut wanted: Vec<FetchTarget> = led.filter(|one| !self.is_paused(one.id, now)).collect();
         // Not all partitions may fit in a response, so the order starts after the one that last
         // received records.
@@ -158,7 +175,8 @@ impl ReplicaFetcher {
     /// that no producer waits for it.
     pub(super) fn is_subject_to_throttle(&self, id: TopicPartition) -> bool {
         let (image, me) = (self.shard.image(), self.shard.node.id());
-        self.follower.is_behind(id) && throttle::is_listed(&image, id, me, ThrottleSide::Follower)
+        let is_behind = self.follower.is_behind(id) || self.catch_up.division.is_second();
+        is_behind && throttle::is_listed(&image, id, me, ThrottleSide::Follower)
     }
 
     /// Sends a fetch, and waits for its response frame or its cancellation.
@@ -171,7 +189,7 @@ impl ReplicaFetcher {
         let is_replica = self.mode == FetchMode::Replica && !self.lane.is_consumer();
         let (limits, partition_max_bytes) = self.limits();
         let parts = changes.updated.iter().map(Rc::as_ref).map(
-            |SessionPartition { topic, from, at, log_start, .. }| FetchPartition {
+            |SessionPartition { topic, from, at, log_start, is_probe, .. }| FetchPartition {
                 topic: match version >= BY_ID {
                     true => TopicRef::Id(at.id.topic_id),
                     false => TopicRef::Name(topic),
@@ -181,7 +199,7 @@ impl ReplicaFetcher {
                 fetch_offset: from.0,
                 last_fetched_epoch: at.latest_epoch.filter(|_| self.mode == FetchMode::Replica),
                 log_start_offset: if is_replica { log_start.0 } else { -1 },
-                partition_max_bytes,
+                partition_max_bytes: if *is_probe { 1 } else { partition_max_bytes },
             },
         );
         let mut out = Vec::new();
@@ -204,16 +222,16 @@ impl ReplicaFetcher {
         let sent = self.connection.socket.send(&mut vec![SharedBytes::copy_of(&out)]).await;
         sent.map_err(|error| ErrorKind::Network.with(format!("sending a fetch failed: {error}")))?;
         let timeout = if is_replica { REPLICA_RECEIVE_TIMEOUT } else { RECEIVE_TIMEOUT };
-        let (view, broker, may_at) = (Rc::clone(&self.view), self.broker, self.cancelled_at);
+        let (view, id, may_at) = (Rc::clone(&self.view), self.id, self.cancelled_at);
         let grace = (GRACE_PER_PARTITION * self.session.partitions.len() as u32).min(GRACE_MAX);
-        let bucket = self.bucket.clone();
+        let (bucket, is_main) = (self.bucket.clone(), self.is_main());
         let more = async {
-            // New partitions start with the direct fetcher.
-            if !is_replica || bucket.is_bucket() {
+            // New partitions start with the main fetcher.
+            if !is_replica || !is_main {
                 std::future::pending::<()>().await;
             }
             let has_more = || {
-                (bucket.has_arrivals() || leads_more(&view.source.borrow(), &source, broker))
+                (bucket.division.has_arrivals() || leads_more(&view.source.borrow(), &source, id))
                     .then_some(())
             };
             view.changed.until(has_more).await;
@@ -235,9 +253,13 @@ impl ReplicaFetcher {
             FetchMode::Replica if self.bucket.is_bucket() => {
                 let mut limits = self.replica_limits();
                 limits.max_bytes = limits.max_bytes.max(RESPONSE_BYTES);
-                // A partition that the direct fetcher hands over waits for this fetch.
                 limits.max_wait_ms = limits.max_wait_ms.min(HANDOVER_WAIT_MS);
                 (limits, configured.max(PARTITION_BYTES))
+            }
+            FetchMode::Replica if self.catch_up.division.has_second() => {
+                let mut limits = self.replica_limits();
+                limits.max_wait_ms = limits.max_wait_ms.min(HANDOVER_WAIT_MS);
+                (limits, configured)
             }
             FetchMode::Replica => (self.replica_limits(), configured),
             FetchMode::Client => (LIMITS, configured),

@@ -28,7 +28,10 @@ async fn follow_log_start(hosted: &HostedPartition, start: Offset) {
     }
 }
 
-fn partition_of(part: &Fetched<'_>, names: &BTreeMap<&str, TopicId>) -> Option<TopicPartition> {
+pub(super) fn partition_of(
+    part: &Fetched<'_>,
+    names: &BTreeMap<&str, TopicId>,
+) -> Option<TopicPartition> {
     let topic_id = match part.topic {
         TopicRef::Id(id) => id,
         TopicRef::Name(name) => *names.get(name)?,
@@ -48,9 +51,8 @@ impl ReplicaFetcher {
         self.quiet = if has_records { 0 } else { self.quiet.saturating_add(1) };
         if !is_replica && got.is_empty() {
             // Kafka sends an empty response to a client that is over its quota.
-            forget_lags(&self.shard, &self.view, self.broker);
+            forget_lags(&self.shard, &self.view, self.id);
         }
-        self.until_durable().await;
         let (mut slice, long_at) = (Slice::begin(), clock::now() + Duration::from_millis(100));
         for part in got {
             let requested =
@@ -59,7 +61,7 @@ impl ReplicaFetcher {
                 continue;
             };
             self.session.touched.insert(at.id);
-            let Some(one) = &requested.target().filter(|_| !self.bucket.excludes(at.id)) else {
+            let Some(one) = &requested.target().filter(|_| !self.excludes(at.id)) else {
                 continue;
             };
             let is_following = one.hosted.role() != Role::Leader && !one.hosted.is_closing();
@@ -87,6 +89,7 @@ impl ReplicaFetcher {
                     let taken = self.append_fetched(one, part).await;
                     self.on_appended(one, part);
                     self.unsynced.extend(taken);
+                    self.set_aside_if_lagging(one);
                 }
                 // Recreating a replica takes several fsyncs. After 100 ms the rest are postponed,
                 // so that they do not delay the in-sync partitions.
@@ -94,9 +97,7 @@ impl ReplicaFetcher {
                     self.back_off(one.id)
                 }
                 ErrorCode::OffsetOutOfRange => self.on_out_of_range(one).await?,
-                ErrorCode::OffsetMovedToTieredStorage
-                    if is_replica && !self.lane.is_consumer() && !self.bucket.is_bucket() =>
-                {
+                ErrorCode::OffsetMovedToTieredStorage if is_replica && self.is_main() => {
                     self.on_moved(one);
                 }
                 error => self.on_error(one, error),
@@ -109,7 +110,7 @@ impl ReplicaFetcher {
     fn is_still_led(&self, one: &FetchTarget) -> bool {
         let source = self.view.source.borrow();
         let led = source.partitions.get(&one.id);
-        led.is_some_and(|led| led.leader == self.broker && led.leader_epoch == one.leader_epoch)
+        led.is_some_and(|led| led.fetcher() == self.id && led.leader_epoch == one.leader_epoch)
     }
 
     /// Records whether the replica still lags the high watermark, and charges the records to the
@@ -132,9 +133,12 @@ impl ReplicaFetcher {
     /// Waits for the fsync of the previous response's records, so that at most one response is ever
     /// unsynced.
     pub(super) async fn until_durable(&mut self) {
-        for UnsyncedAppend { id, hosted, end, failures, start } in
-            std::mem::take(&mut self.unsynced)
-        {
+        let all = std::mem::take(&mut self.unsynced);
+        self.until_all_durable(all).await;
+    }
+
+    pub(super) async fn until_all_durable(&mut self, appends: Vec<UnsyncedAppend>) {
+        for UnsyncedAppend { id, hosted, end, failures, start } in appends {
             // A partition that moved to another shard or was truncated was fsynced first.
             let Some(hosted) = hosted.upgrade() else { continue };
             if hosted.until_durable(end, failures).await.is_err() {

@@ -1,10 +1,9 @@
 //! The replica fetcher's part in replication through the bucket: it resolves references, and hands
 //! partitions from one of a leader's two fetchers to the other.
 
-use super::ReplicaFetcher;
+use super::{Lanes, ReplicaFetcher};
 use crate::replication::bucket::downloads;
 use crate::replication::bucket::limits::Limits;
-use crate::replication::remote_ranges::Lane;
 use crate::replication::session::FetchTarget;
 use metadata::image::MetadataImage;
 use model::{BrokerId, PartitionIndex, TopicId, TopicPartition, TopicRef};
@@ -45,19 +44,30 @@ impl ReplicaFetcher {
     /// Whether the topic has the setting, and this fetcher's leader is in another rack.
     fn should_use_bucket(&self, image: &MetadataImage, topic: TopicId) -> bool {
         let rack = |id: BrokerId| image.brokers.get(&id)?.rack.as_deref();
-        let racks = || rack(BrokerId(self.broker)).zip(rack(self.shard.node.id()));
+        let racks = || rack(BrokerId(self.id.broker)).zip(rack(self.shard.node.id()));
         image.by_id.get(&topic).is_some_and(|topic| topic.replicates_through_bucket)
             && racks().is_some_and(|(theirs, ours)| theirs != ours)
+    }
+
+    /// Whether this is the main fetcher, and both brokers can replicate through the bucket.
+    fn can_use_bucket(&self, image: &MetadataImage) -> bool {
+        let leader = || image.brokers.get(&BrokerId(self.id.broker));
+        self.shard.node.tiers()
+            && self.is_main()
+            && leader().is_some_and(|leader| leader.reports_durable_offsets)
+    }
+
+    /// Whether a backlog of this topic would go to the bucket fetcher.
+    pub(super) fn copies_through_bucket(&self, topic: TopicId) -> bool {
+        let image = self.shard.image();
+        self.can_use_bucket(&image) && self.should_use_bucket(&image, topic)
     }
 
     /// Counts the records of a processed response. With enough traffic, it gives their partitions to
     /// the bucket fetcher, and leaves every error to the direct one.
     pub(super) fn divide_partitions(&mut self, got: &[Fetched<'_>], path: Path) {
         let (shard, image) = (Rc::clone(&self.shard), self.shard.image());
-        let is_weir = || {
-            image.brokers.get(&BrokerId(self.broker)).is_some_and(|one| one.reports_durable_offsets)
-        };
-        let can_use_bucket = shard.node.tiers() && !self.lane.is_consumer() && is_weir();
+        let can_use_bucket = self.can_use_bucket(&image);
         for part in got {
             let TopicRef::Id(topic_id) = part.topic else { continue };
             let id = TopicPartition { topic_id, partition: PartitionIndex(part.partition) };
@@ -68,12 +78,9 @@ impl ReplicaFetcher {
                     if path == Path::Bucket { &totals.bucket_bytes } else { &totals.direct_bytes };
                 total.fetch_add(bytes as u64, Relaxed);
                 let is_busy = self.bucket.on_records(bytes, clock::now(), Limits::of(&shard.node));
-                must_move |= is_busy
-                    && can_use_bucket
-                    && !self.bucket.is_bucket()
-                    && !self.follower.is_backing_off(id);
+                must_move |= is_busy && can_use_bucket && !self.follower.is_backing_off(id);
             }
-            if must_move && !self.bucket.excludes(id) && self.session.partitions.contains_key(&id) {
+            if must_move && !self.excludes(id) && self.session.partitions.contains_key(&id) {
                 self.hand_over(id);
             }
         }
@@ -87,7 +94,7 @@ impl ReplicaFetcher {
         let (image, source) = (self.shard.image(), Rc::clone(&self.view.source.borrow()));
         let may_stay = |id: TopicPartition| {
             self.should_use_bucket(&image, id.topic_id)
-                && FetchTarget::of(&self.shard, &source, self.broker, id).is_some()
+                && FetchTarget::of(&self.shard, &source, self.id, id).is_some()
         };
         for id in self.bucket.review(clock::now(), Limits::of(&self.shard.node), may_stay) {
             self.hand_over(id);
@@ -99,9 +106,7 @@ impl ReplicaFetcher {
         self.follower.release(id);
         self.session.touched.insert(id);
         if let Some(bucket) = self.bucket.hand_over(id) {
-            let (shard, view) = (Rc::clone(&self.shard), Rc::clone(&self.view));
-            let (settings, lanes) = (self.settings.clone(), (Lane::default(), bucket));
-            runtime::spawn(Self::run_lane(shard, view, settings, self.broker, self.mode, lanes));
+            self.spawn(Lanes { bucket, ..Lanes::default() });
         }
         if self.bucket.is_bucket() {
             self.view.changed.notify();

@@ -6,6 +6,8 @@
 //! and no consumer may ever move backwards.
 
 #[cfg(test)]
+mod catch_up_scenes;
+#[cfg(test)]
 mod controller_scenes;
 #[cfg(test)]
 mod member_scenes;
