@@ -167,7 +167,8 @@ pub struct Config {
     pub producer_id_expiration_ms: i64,
     pub producer_ids_max: usize,
     pub fetch_sessions_max: usize,
-    pub fetch_linger: Duration,
+    /// `weir.fetch.linger.ms`, if it is set.
+    pub fetch_linger: Option<Duration>,
     pub remote: RemoteConfig,
     pub shadow: Option<ShadowOf>,
     pub member: Option<ClusterConfig>,
@@ -360,7 +361,7 @@ impl Config {
             producer_id_expiration_ms: number("producer.id.expiration.ms"),
             producer_ids_max: number("weir.producer.ids.per.partition.max") as usize,
             fetch_sessions_max: number("max.incremental.fetch.session.cache.slots") as usize,
-            fetch_linger: Duration::from_millis(number("weir.fetch.linger.ms") as u64),
+            fetch_linger: values.fetch_linger(),
             remote: values.remote()?,
             shadow: values.shadow()?,
             member: None,

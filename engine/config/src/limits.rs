@@ -86,6 +86,11 @@ impl Values {
         Ok(overrides)
     }
 
+    pub(super) fn fetch_linger(&self) -> Option<Duration> {
+        let name = "weir.fetch.linger.ms";
+        self.set.contains_key(name).then(|| Duration::from_millis(self.number(name) as u64))
+    }
+
     pub(super) fn fetch_settings(&self) -> FetchSettings {
         let (number, wait) = (|name| self.number(name) as i32, "replica.fetch.wait.max.ms");
         FetchSettings {

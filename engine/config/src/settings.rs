@@ -680,17 +680,18 @@ settings! {
     "weir.queued.max.answer.bytes" = "134217728", Long("BYTES", 1 << 20, 1 << 40),
     "Memory for unsent fetch responses, across all shards. Fetches return less data as it fills, \
      but followers can always use a quarter of this amount. Other responses have the same amount \
-     again, beyond which large ones wait. Connections that do not read are closed when either is \
-     short. The default is reduced to 1/16 of the memory limit.";
+     again, beyond which large ones wait. Connections that do not read are closed when other \
+     clients lack either. The default is reduced to 1/16 of the memory limit.";
     "fetch.max.bytes" = "57671680", Int("BYTES", 1024, INT_MAX),
     "The maximum size of a fetch response; a larger first batch is still returned.";
     "weir.fetch.check.crcs" = "true", Flag,
     "Whether the broker verifies the batches that it sends to consumers from the page cache \
      without a copy. With false, a consumer can get corrupt records, as in Kafka. Batches for \
      followers, and those that the broker copies, as over TLS, are always verified.";
-    "weir.fetch.linger.ms" = "1", Int("MS", 0, 100),
+    "weir.fetch.linger.ms" = "2", Int("MS", 0, 100),
     "Maximum time for which the broker gathers batches for a caught-up consumer of busy \
-     partitions. This trades latency for less CPU. 0 returns each batch immediately.";
+     partitions. This trades latency for less CPU. 0 returns each batch immediately. Unless \
+     this is set, only a fetch of very many partitions waits that long.";
     "max.incremental.fetch.session.cache.slots" = "1000", Int("N", 0, 1_000_000),
     "Maximum number of fetch sessions on the broker. At the limit, sessions that were unused for \
      two minutes are evicted.";

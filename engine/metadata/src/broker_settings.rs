@@ -53,7 +53,7 @@ pub(crate) const BROKER_SETTINGS: &[TopicSetting] = &[
     TopicSetting {
         name: FETCH_LINGER,
         from_broker: None,
-        default: "1",
+        default: "2",
         kind: Kind::Number(0, 100),
         about: "The maximum time for which the broker gathers batches for a caught-up consumer",
     },

@@ -241,6 +241,16 @@ impl ChunkCache {
         slot.chunk.clone().filter(|_| *of == id && slot.base <= offset)
     }
 
+    /// Waits until none of the next `chunks` from an offset on is being downloaded.
+    pub async fn until_downloaded(&self, id: TopicPartition, offset: Offset, chunks: usize) {
+        let is_done = || {
+            let slots = self.slots.borrow();
+            let mut next = slots.range((id, offset.plus(1))..).take(chunks);
+            next.all(|((of, _), slot)| *of != id || slot.chunk.is_some()).then_some(())
+        };
+        self.ended.until(is_done).await;
+    }
+
     /// Starts a download, unless the chunk is cached or a download of its offsets is in progress.
     /// Chunks from before a compaction, which have other boundaries, are dropped.
     pub fn begin(self: &Rc<Self>, id: TopicPartition, chunk: &Chunk) -> Option<Download> {

@@ -666,6 +666,12 @@ impl ChunkPool {
         self.retired.len()
     }
 
+    /// The total size of the retired chunks that still have readers.
+    #[must_use]
+    pub fn pinned_bytes(&self) -> usize {
+        self.retired.iter().filter(|chunk| Arc::strong_count(chunk) > 1).count() * self.chunk_bytes
+    }
+
     /// The total size of the chunks that the pool has allocated and not released.
     #[must_use]
     pub fn allocated_bytes(&self) -> usize {

@@ -5,9 +5,12 @@
 #![allow(unsafe_code)]
 
 use crate::buffer::{ChunkWriter, SharedBytes};
+use crate::clock::Nanos;
 use crate::file::{File, OpenOptions};
-use crate::pages;
+use crate::pacer::Pacer;
+use crate::pipe::PIECE_BYTES;
 use crate::thread_core::with_simulation;
+use crate::{pages, timer};
 use std::cell::RefCell;
 use std::io;
 use std::ops::Range;
@@ -62,6 +65,7 @@ pub struct FileRange {
     revocation: Revocation,
     positions: Range<u64>,
     new_check: Option<NewCheck>,
+    pacer: Option<Arc<Pacer>>,
 }
 
 /// The size of the pages of the page cache.
@@ -119,11 +123,17 @@ impl CachedFile {
         let new_loan = || Some(Arc::new(Loan { file: Arc::clone(&self.file), _permit: permit()? }));
         let loan = self.loan.take().upgrade().or_else(new_loan)?;
         self.loan.replace(Arc::downgrade(&loan));
-        Some(FileRange { loan, revocation: revocation.clone(), positions, new_check })
+        Some(FileRange { loan, revocation: revocation.clone(), positions, new_check, pacer: None })
     }
 }
 
 impl FileRange {
+    /// Makes the reads of this range background I/O, if there is a `pacer`.
+    #[must_use]
+    pub fn paced_by(self, pacer: Option<Arc<Pacer>>) -> Self {
+        Self { pacer, ..self }
+    }
+
     /// The number of bytes.
     #[must_use]
     #[allow(clippy::len_without_is_empty)]
@@ -147,16 +157,42 @@ impl FileRange {
 }
 
 /// One pass over a range. The bytes before `position` have passed the check, and may be sent.
-pub(crate) struct RangeCursor<'a> {
+pub struct RangeCursor<'a> {
     range: &'a FileRange,
     pub(crate) position: u64,
     check: Option<Check>,
+    /// The end of the pause that the last read has earned.
+    resume_at: Nanos,
 }
 
 impl<'a> RangeCursor<'a> {
-    pub(crate) fn new(range: &'a FileRange) -> Self {
+    /// Starts at the first byte.
+    #[must_use]
+    pub fn new(range: &'a FileRange) -> Self {
         let check = range.new_check.as_ref().map(|new_check| new_check());
-        Self { range, position: range.positions.start, check }
+        Self { range, position: range.positions.start, check, resume_at: Nanos(0) }
+    }
+
+    /// Waits until the range's pacer allows the next read. Returns false at the end of the range.
+    pub async fn until_next(&self) -> bool {
+        timer::sleep_until(self.resume_at).await;
+        self.remaining_bytes() > 0
+    }
+
+    /// Reads and verifies the next piece.
+    ///
+    /// # Errors
+    /// As [`FileRange::read`].
+    pub async fn read_piece(&mut self) -> io::Result<SharedBytes> {
+        self.read(PIECE_BYTES).await
+    }
+
+    /// Runs a read of about `bytes`, and notes the pause that must follow it.
+    pub(crate) async fn paced<T>(&mut self, bytes: usize, read: impl Future<Output = T>) -> T {
+        let running = self.range.pacer.as_deref().map(Pacer::begin);
+        let output = read.await;
+        self.resume_at = running.map_or(Nanos(0), |running| running.end(bytes));
+        output
     }
 
     pub(crate) fn file(&self) -> &'a File {
@@ -189,10 +225,10 @@ impl<'a> RangeCursor<'a> {
     }
 
     /// Reads and verifies up to `bytes_max` of the next bytes.
-    pub(crate) async fn read(&mut self, bytes_max: usize) -> io::Result<SharedBytes> {
+    async fn read(&mut self, bytes_max: usize) -> io::Result<SharedBytes> {
         let len = bytes_max.min(self.remaining_bytes());
         let into = ChunkWriter::with_capacity(len);
-        let (read, writer) = self.file().read_at(into, self.position, len).await;
+        let (read, writer) = self.paced(len, self.file().read_at(into, self.position, len)).await;
         if read.ok() != Some(len) {
             return Err(self.fail());
         }

@@ -13,7 +13,7 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::rc::Rc;
 
 /// The default of `fs.pipe-max-size`.
-const PIPE_BYTES: libc::c_int = 1024 * 1024;
+pub(crate) const PIPE_BYTES: libc::c_int = 1024 * 1024;
 /// The smallest pipe capacity that is used for zero-copy sends. A smaller pipe, which is what a
 /// user beyond `fs.pipe-user-pages-soft` gets, is slower than a copy.
 const PIPE_BYTES_MIN: libc::c_int = 64 * 1024;

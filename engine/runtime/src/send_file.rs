@@ -6,7 +6,7 @@
 use crate::descriptor::Pipe;
 use crate::op::{Op, result_of};
 use crate::page_cache::{FileRange, RangeCursor};
-use crate::pipe::PIECE_BYTES;
+use crate::pipe::PIPE_BYTES;
 use crate::socket::Socket;
 use crate::submit::submit_on;
 use crate::thread_core::with_core;
@@ -27,10 +27,10 @@ impl Socket {
     pub async fn send_file(&self, range: &FileRange) -> io::Result<()> {
         let mut cursor = RangeCursor::new(range);
         let mut may_splice = cursor.file().descriptor().is_some();
-        while cursor.remaining_bytes() > 0 {
+        while cursor.until_next().await {
             match may_splice.then(|| with_core(|core| core.pipes.take())).flatten() {
                 Some(pipe) => may_splice = self.splice(&mut cursor, pipe).await?,
-                None => self.send(&mut vec![cursor.read(PIECE_BYTES).await?]).await?,
+                None => self.send(&mut vec![cursor.read_piece().await?]).await?,
             }
         }
         Ok(())
@@ -40,8 +40,9 @@ impl Socket {
     async fn splice(&self, cursor: &mut RangeCursor<'_>, into: Pipe) -> io::Result<bool> {
         let (file, position, len) = (cursor.file(), cursor.position, cursor.remaining_bytes());
         let fill = Op::Splice { fd: file.raw_fd(), into, position, len };
-        let (result, Op::Splice { into: pipe, .. }) = submit_on(file.descriptor(), fill).await
-        else {
+        let filling =
+            cursor.paced(len.min(PIPE_BYTES as usize), submit_on(file.descriptor(), fill));
+        let (result, Op::Splice { into: pipe, .. }) = filling.await else {
             unreachable!("a completion returns its operation")
         };
         let Ok(mut filled @ 1..) = result_of(result) else { return Ok(false) };

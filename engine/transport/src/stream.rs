@@ -7,7 +7,7 @@ use crate::trust::rejected_peer::named;
 use crate::trust::rejection::{Rejection, to_io_error};
 use crate::trust::usage::Role;
 use runtime::buffer::SharedBytes;
-use runtime::page_cache::FileRange;
+use runtime::page_cache::{FileRange, RangeCursor};
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use runtime::socket::{Socket, was_interrupted};
 use rustls::Connection as Session;
@@ -184,9 +184,17 @@ impl Stream {
             next.extend(rest.by_ref().take(at - taken));
             taken = *at;
             self.send(&mut next).await?;
-            match self.tls {
-                None => self.socket.send_file(range).await?,
-                Some(_) => next.push(range.read().await?),
+            let Some(tls) = &self.tls else {
+                self.socket.send_file(range).await?;
+                continue;
+            };
+            // A peer that does not read holds only one encrypted piece.
+            let mut cursor = RangeCursor::new(range);
+            while cursor.until_next().await {
+                let piece = cursor.read_piece().await?;
+                tls.session.borrow_mut().writer().write_all(&piece)?;
+                drop(piece);
+                self.flush(tls).await?;
             }
         }
         next.extend(rest);
@@ -251,7 +259,9 @@ impl Stream {
         if out.is_empty() {
             return Ok(());
         }
-        self.socket.send(&mut vec![SharedBytes::copy_of(&out)]).await
+        let mut pieces = vec![SharedBytes::copy_of(&out)];
+        drop(out);
+        self.socket.send(&mut pieces).await
     }
 
     async fn receive_more(&self, tls: &Tls) -> io::Result<usize> {

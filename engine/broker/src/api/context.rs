@@ -240,6 +240,7 @@ impl<'a> Partitions<'a> {
             let before = hosted.log_start();
             let start = hosted.delete_records(offset).await?;
             hosted.wake_followers(&*owner);
+            hosted.notify_consumers(&*owner);
             Ok(before..start)
         };
         self.0.call_owner(id, on_owner).await

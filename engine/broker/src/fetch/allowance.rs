@@ -15,6 +15,8 @@ pub(crate) struct Allowance {
     /// Whether the shard registers the fetch as a waiter with the partitions that have no more
     /// records.
     pub(crate) wait: bool,
+    /// The consumer's session that idle partitions notify of their next change, if any.
+    pub(crate) session: Option<i32>,
 }
 
 /// Returns the highest byte limit per shard at which the `demands` (the bytes that each shard could

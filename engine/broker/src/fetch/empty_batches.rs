@@ -16,16 +16,16 @@ const ONLY_EMPTY_SINCE: i16 = 11;
 
 /// Removes the filler from the batches in `pieces[first..]`. Of adjacent empty batches, it keeps only
 /// those that are the last of their producers. If nothing would remain, the last batch stays, so that
-/// the consumer's position reaches the end of the log.
+/// the consumer's position reaches the end of the log. Returns whether it has replaced the buffers.
 pub(crate) fn omit(
     pieces: &mut Vec<SharedBytes>,
     first: usize,
     producers: &Producers,
     version: i16,
-) {
+) -> bool {
     let mut sizes = heads(&pieces[first..]).map(|(_, head)| RecordBatch::total_bytes(&head));
     if !sizes.any(|bytes| bytes == Some(BATCH_HEADER_BYTES)) {
-        return;
+        return false;
     }
     drop(sizes);
     let bytes = Vec::from_iter(pieces[first..].iter().map(|piece| &piece[..])).concat();
@@ -42,6 +42,7 @@ pub(crate) fn omit(
     if version >= ONLY_EMPTY_SINCE || stored.iter().any(|batch| batch.record_count() > 0) {
         pieces.push(SharedBytes::copy_of(&kept.concat()));
     }
+    true
 }
 
 #[cfg(test)]

@@ -1,18 +1,23 @@
 //! Incremental fetch sessions of consumers (KIP-227).
 //!
-//! The broker expands an incremental request into a full one, serves it, and omits unchanged
-//! partitions from the response. A session lives on the shard of its connection, and moves with it.
-//! A client that reconnects to another shard starts a new session.
+//! The broker expands an incremental request into one that lists the session's *active* partitions,
+//! serves it, and omits unchanged partitions from the response. In a large session, a partition that
+//! has no records for the consumer is skipped until the client lists it or it notifies the session.
+//!
+//! A session lives on the shard of its connection, and moves with it. A client that reconnects to
+//! another shard starts a new session.
 
+use crate::fetch::pending_requests::Token;
 use crate::network::slots::{Slot, Slots};
+use metadata::image::MetadataImage;
 use model::limits::TOPIC_NAME_BYTES_MAX;
-use model::{ErrorCode, LeaderEpoch, TopicId, TopicRef};
+use model::{ErrorCode, LeaderEpoch, TopicId, TopicPartition, TopicRef};
 use runtime::clock::{self, Nanos};
 use runtime::random;
 use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use wire::fetch::{
     FINAL_EPOCH, FetchPartition, FetchPosition, FetchRequest, FetchResult, next_session_epoch,
@@ -26,6 +31,10 @@ const EVICTION_AGE: Duration = Duration::from_secs(120);
 /// about 100 bytes.
 const PARTITIONS_MAX: usize = 100_000;
 pub(crate) const SHARD_PARTITIONS_MAX: usize = 1_000_000;
+/// Reading this number of partitions costs less than their notifications would.
+const SMALL_PARTITIONS: usize = 32;
+/// The interval at which a session reads its idle partitions too, to report their log start offsets.
+pub(crate) const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A topic's name or ID, whichever the session's client uses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,9 +68,13 @@ struct SessionPartition {
     /// The high watermark and log start offset that the client last received. It is `None` at first
     /// and after an error.
     reported: Option<(i64, i64)>,
-    /// The current request has removed the partition. `apply_changes` drops it, unless the request
-    /// adds it again.
+    /// The client has removed the partition. The entry stays for a while, because the Java consumer
+    /// removes each partition whose records it has buffered, and soon adds it again.
     is_forgotten: bool,
+    /// Whether `Session::active` has the partition.
+    is_active: bool,
+    /// Set if the partition has changed since the current fetch listed its partitions.
+    has_update: bool,
 }
 
 impl SessionPartition {
@@ -74,6 +87,8 @@ impl SessionPartition {
             partition_max_bytes: requested.partition_max_bytes,
             reported: None,
             is_forgotten: false,
+            is_active: false,
+            has_update: false,
         }
     }
 
@@ -97,55 +112,105 @@ struct Session {
     last_used: Nanos,
     /// Sorted by topic and partition.
     partitions: Vec<SessionPartition>,
+    /// The number of those that are forgotten.
+    forgotten: usize,
+    /// The indexes of the partitions that are not idle. The current fetch reads the first
+    /// `read_count` of them, in this order.
+    active: Vec<u32>,
+    read_count: usize,
     /// The index of the partition that the next fetch reads first. It rotates, so that the response
     /// size limit starves no partition. See `Served`.
-    first: usize,
-    /// Whether the response includes each partition of the session, in the order in which the
-    /// current fetch reads them.
+    first: u32,
+    /// Whether the response includes each partition that the current fetch reads.
     included: Vec<bool>,
+    /// The token of the current request, while it waits.
+    waiting: Option<Token>,
+    next_full_scan_at: Nanos,
+    /// The metadata at the last full scan.
+    image: Weak<MetadataImage>,
     _slot: Slot,
 }
 
 impl Session {
-    /// Updates a partition's fetch parameters, or adds the partition to `new`.
-    fn set(&mut self, requested: FetchPartition<'_>, new: &mut Vec<SessionPartition>) {
-        let place =
-            self.partitions.binary_search_by(|p| p.place(requested.topic, requested.partition));
-        match place {
-            Ok(at) if self.partitions[at].is_forgotten => {
-                self.partitions[at] = SessionPartition::new(requested);
-            }
-            Ok(at) => {
-                let known = &mut self.partitions[at];
-                known.current_leader_epoch = requested.current_leader_epoch;
-                known.fetch_offset = requested.fetch_offset;
-                known.partition_max_bytes = requested.partition_max_bytes;
-            }
-            Err(_) => new.push(SessionPartition::new(requested)),
+    fn find(&self, topic: TopicRef<'_>, partition: i32) -> Option<usize> {
+        self.partitions.binary_search_by(|p| p.place(topic, partition)).ok()
+    }
+
+    fn activate(&mut self, at: usize) {
+        let known = &mut self.partitions[at];
+        known.has_update = true;
+        if !known.is_forgotten && !std::mem::replace(&mut known.is_active, true) {
+            self.active.push(at as u32);
         }
     }
 
-    /// Removes the forgotten partitions and adds the new ones. Among duplicates, the last entry
-    /// applies.
-    fn apply_changes(&mut self, mut new: Vec<SessionPartition>) {
-        self.partitions.retain(|partition| !partition.is_forgotten);
-        if !new.is_empty() {
-            self.partitions.append(&mut new);
-            self.partitions.sort_by(|a, b| a.place(b.topic.as_ref(), b.partition));
-            self.partitions.dedup_by(|later, earlier| {
-                let same = later.topic == earlier.topic && later.partition == earlier.partition;
-                if same {
-                    std::mem::swap(later, earlier);
-                }
-                same
-            });
+    fn has_idle_partitions(&self) -> bool {
+        self.partitions.len() > SMALL_PARTITIONS
+    }
+
+    /// Whether `fetch` is the session's latest request. An earlier one may wait on a dead connection.
+    fn is_at(&self, fetch: &FetchRequest<'_>) -> bool {
+        self.epoch == next_session_epoch(fetch.session_epoch)
+    }
+
+    /// Updates a partition's fetch parameters, or adds the partition to `new`.
+    fn set(&mut self, requested: FetchPartition<'_>, new: &mut Vec<SessionPartition>) {
+        let Some(at) = self.find(requested.topic, requested.partition) else {
+            return new.push(SessionPartition::new(requested));
+        };
+        let known = &mut self.partitions[at];
+        if std::mem::take(&mut known.is_forgotten) {
+            (known.reported, self.forgotten) = (None, self.forgotten - 1);
         }
+        known.current_leader_epoch = requested.current_leader_epoch;
+        known.fetch_offset = requested.fetch_offset;
+        known.partition_max_bytes = requested.partition_max_bytes;
+        self.activate(at);
+    }
+
+    /// Adds the new partitions, and drops the forgotten ones if the session changes anyway or they are
+    /// many. Among duplicates, the last entry applies.
+    fn apply_changes(&mut self, mut new: Vec<SessionPartition>) {
+        if new.is_empty() && self.forgotten <= self.partitions.len() / 2 {
+            return;
+        }
+        self.partitions.retain(|partition| !partition.is_forgotten);
+        self.partitions.append(&mut new);
+        self.partitions.sort_by(|a, b| a.place(b.topic.as_ref(), b.partition));
+        self.partitions.dedup_by(|later, earlier| {
+            let same = later.topic == earlier.topic && later.partition == earlier.partition;
+            if same {
+                std::mem::swap(later, earlier);
+            }
+            same
+        });
+        self.partitions.iter_mut().for_each(|partition| partition.is_active = false);
+        self.active.clear();
+        (self.forgotten, self.next_full_scan_at) = (0, Nanos(0));
     }
 
     fn forget(&mut self, topic: TopicRef<'_>, partition: i32) {
-        if let Ok(at) = self.partitions.binary_search_by(|p| p.place(topic, partition)) {
-            self.partitions[at].is_forgotten = true;
+        if let Some(at) = self.find(topic, partition) {
+            let was_known = !std::mem::replace(&mut self.partitions[at].is_forgotten, true);
+            self.forgotten += usize::from(was_known);
         }
+    }
+
+    /// Chooses the partitions that the current fetch reads, and their order.
+    fn plan(&mut self, image: &Arc<MetadataImage>, now: Nanos) {
+        // New metadata may delete a topic, revoke an ACL or change a leader epoch.
+        if now >= self.next_full_scan_at || self.image.as_ptr() != Arc::as_ptr(image) {
+            (self.next_full_scan_at, self.image) =
+                (now + FULL_SCAN_INTERVAL, Arc::downgrade(image));
+            (0..self.partitions.len()).for_each(|at| self.activate(at));
+        }
+        self.active.retain(|at| {
+            let known = &mut self.partitions[*at as usize];
+            (known.has_update, known.is_active) = (false, !known.is_forgotten);
+            known.is_active
+        });
+        self.active.sort_unstable_by_key(|at| at.wrapping_sub(self.first));
+        (self.read_count, self.waiting) = (self.active.len(), None);
     }
 }
 
@@ -214,7 +279,9 @@ impl FetchSessions {
     /// Adopts a fetch session that has moved here with its connection from another shard. The
     /// session is dropped if it does not fit or its ID is in use here, and the client then gets an
     /// error for an unknown or outdated session.
-    pub(crate) fn take_over(&self, SessionHandover(id, session): SessionHandover) {
+    pub(crate) fn take_over(&self, SessionHandover(id, mut session): SessionHandover) {
+        // The idle partitions would notify the previous shard.
+        (session.next_full_scan_at, session.waiting) = (Nanos(0), None);
         let mut sessions = self.sessions.borrow_mut();
         if held(&sessions) + session.partitions.len() <= SHARD_PARTITIONS_MAX {
             sessions.entry(id).or_insert(session);
@@ -289,20 +356,51 @@ impl FetchSessions {
         }
     }
 
-    /// Encodes the full request that an incremental request stands for.
-    pub(crate) fn put_full_request(
+    /// Encodes the request that the broker serves for an incremental one. Returns whether its idle
+    /// partitions must notify the session.
+    pub(crate) fn put_request(
         &self,
         out: &mut Vec<u8>,
-        version: i16,
-        id: i32,
         fetch: &FetchRequest<'_>,
-    ) {
-        let sessions = self.sessions.borrow();
-        let session = sessions.get(&id).expect("`begin` has just found the session");
-        let (back, front) =
-            session.partitions.split_at(session.first.min(session.partitions.len()));
-        let order = front.iter().chain(back).map(SessionPartition::to_request);
-        put_full_request(out, version, fetch, order);
+        image: &Arc<MetadataImage>,
+    ) -> bool {
+        let mut sessions = self.sessions.borrow_mut();
+        let session = sessions.get_mut(&fetch.session_id).expect("the caller has just used it");
+        session.plan(image, clock::now());
+        let read = session.active.iter().map(|at| session.partitions[*at as usize].to_request());
+        put_full_request(out, fetch.version, fetch, read);
+        session.has_idle_partitions()
+    }
+
+    /// Makes a session read an idle partition again, because the partition has changed. Returns the
+    /// session's waiting fetch, if its list of partitions must be rebuilt.
+    pub(crate) fn on_partition_update(
+        &self,
+        id: i32,
+        changed: TopicPartition,
+        image: impl FnOnce() -> Arc<MetadataImage>,
+    ) -> Option<Token> {
+        let mut sessions = self.sessions.borrow_mut();
+        let session = sessions.get_mut(&id)?;
+        let image = (!session.uses_ids).then(image);
+        let topic = image.as_ref().map_or(Some(TopicRef::Id(changed.topic_id)), |image| {
+            Some(TopicRef::Name(&image.by_id.get(&changed.topic_id)?.name))
+        });
+        match topic {
+            Some(topic) => session.activate(session.find(topic, changed.partition.0)?),
+            None => (0..session.partitions.len()).for_each(|at| session.activate(at)),
+        }
+        session.waiting.take_if(|_| session.active.len() > session.read_count)
+    }
+
+    /// Registers a fetch as waiting in its session. Returns false if the fetch omits a partition that
+    /// has changed, so that its list of partitions must be rebuilt instead.
+    pub(crate) fn may_wait(&self, fetch: &FetchRequest<'_>, token: Token) -> bool {
+        let mut sessions = self.sessions.borrow_mut();
+        sessions.get_mut(&fetch.session_id).filter(|it| it.is_at(fetch)).is_none_or(|session| {
+            (session.waiting, session.last_used) = (Some(token), clock::now());
+            session.active.len() == session.read_count
+        })
     }
 
     /// Creates a session from a full fetch and its results. Returns the session ID, or 0 if no
@@ -330,8 +428,14 @@ impl FetchSessions {
             uses_ids: version >= 13,
             last_used: clock::now(),
             partitions: Vec::new(),
+            forgotten: 0,
+            active: Vec::new(),
+            read_count: 0,
             first: 0,
             included: Vec::new(),
+            waiting: None,
+            next_full_scan_at: Nanos(0),
+            image: Weak::new(),
             _slot: slot,
         };
         for (requested, result) in fetch.partitions().zip(results) {
@@ -354,39 +458,37 @@ impl FetchSessions {
         id
     }
 
-    /// Selects the partitions that an incremental response includes, and passes one flag per
-    /// partition of the session, in the order of `results`, to `with`. Returns false if the session
-    /// is gone or no longer matches the results.
+    /// Selects the partitions that an incremental response includes, and passes one flag per result
+    /// to `with`. Returns false if the session is gone or has moved on.
     pub(crate) fn filter_response(
         &self,
-        id: i32,
+        fetch: &FetchRequest<'_>,
         results: impl Iterator<Item = FetchResult>,
         with: impl FnOnce(&[bool]),
     ) -> bool {
         let mut sessions = self.sessions.borrow_mut();
-        let Some(session) = sessions.get_mut(&id) else { return false };
-        let count = session.partitions.len();
-        let first = session.first.min(count);
+        let session = sessions.get_mut(&fetch.session_id);
+        let is_current =
+            |it: &&mut Session| it.is_at(fetch) && it.read_count == fetch.partition_count;
+        let Some(session) = session.filter(is_current) else { return false };
         session.included.clear();
-        let mut served = Served::default();
-        for (turn, result) in results.enumerate() {
-            let Some(known) = session.partitions.get_mut((first + turn) % count.max(1)) else {
-                return false;
-            };
+        let (mut served, may_idle) = (Served::default(), session.has_idle_partitions());
+        for (turn, (at, result)) in session.active.iter().zip(results).enumerate() {
+            let known = &mut session.partitions[*at as usize];
             let now = (result.error == ErrorCode::None)
                 .then_some((result.high_watermark, result.log_start_offset));
             let must_include = !result.may_have_records() || result.records_bytes > 0;
-            let is_included = must_include || now != known.reported;
+            session.included.push(must_include || now != known.reported);
             served.note(turn, &result);
             known.reported = now;
-            session.included.push(is_included);
-        }
-        if session.included.len() != count {
-            return false;
+            let is_idle = !must_include && result.high_watermark == known.fetch_offset;
+            known.is_active = !(may_idle && is_idle) || known.has_update;
         }
         if let Some(turn) = served.last {
-            session.first = (first + turn + 1) % count;
+            session.first = session.active[turn] + 1;
         }
+        session.active.retain(|at| session.partitions[*at as usize].is_active);
+        (session.read_count, session.waiting) = (0, None);
         with(&session.included);
         true
     }
@@ -400,8 +502,16 @@ mod tests {
     use wire::fetch::{FetchLimits, put_partitions_request};
     use wire::primitives::Reader;
 
+    const LIMITS: FetchLimits = FetchLimits {
+        max_wait_ms: 0,
+        min_bytes: 0,
+        max_bytes: 9,
+        partition_max_bytes: 9,
+        read_committed: false,
+    };
+
     fn with(records_bytes: usize) -> FetchResult {
-        FetchResult { records_bytes, ..FetchResult::refused(ErrorCode::None) }
+        FetchResult { records_bytes, high_watermark: 0, ..FetchResult::refused(ErrorCode::None) }
     }
 
     fn create(sessions: &FetchSessions, partitions: usize) -> i32 {
@@ -409,14 +519,7 @@ mod tests {
         let send = |partition| {
             FetchPartition::of_consumer(topic, FetchPosition { partition, offset: 0 }, 9)
         };
-        let limits = FetchLimits {
-            max_wait_ms: 0,
-            min_bytes: 0,
-            max_bytes: 9,
-            partition_max_bytes: 9,
-            read_committed: false,
-        };
-        put_partitions_request(&mut sent, 17, limits, None, (0..partitions as i32).map(send));
+        put_partitions_request(&mut sent, 17, LIMITS, None, (0..partitions as i32).map(send));
         let fetch = FetchRequest::read(Reader::new(&sent), 17).unwrap();
         sessions.create(&fetch, 17, std::iter::repeat(with(0)))
     }
@@ -426,12 +529,56 @@ mod tests {
         simulation.block_on(body(FetchSessions::new(0, Slots::new(100)))).unwrap();
     }
 
+    /// Serves an incremental fetch without changes, and returns the partitions that it reads.
+    /// `result` is called with each, before the response.
+    fn fetch(
+        sessions: &FetchSessions,
+        id: i32,
+        image: &Arc<MetadataImage>,
+        result: impl Fn(i32) -> usize,
+    ) -> Vec<i32> {
+        let (mut sent, mut out) = (Vec::new(), Vec::new());
+        put_partitions_request(&mut sent, 17, LIMITS, None, std::iter::empty());
+        let mut fetch = FetchRequest::read(Reader::new(&sent), 17).unwrap();
+        (fetch.session_id, fetch.session_epoch) = (id, sessions.sessions.borrow()[&id].epoch);
+        assert_eq!(sessions.begin(&fetch, 17), Ok(SessionRole::Consumer(id)));
+        sessions.put_request(&mut out, &fetch, image);
+        let full = FetchRequest::read(Reader::new(&out), 17).unwrap();
+        let read = Vec::from_iter(full.partitions().map(|requested| requested.partition));
+        let results = Vec::from_iter(read.iter().map(|partition| with(result(*partition))));
+        assert!(sessions.filter_response(&full, results.into_iter(), |_| ()));
+        read
+    }
+
     #[test]
     fn partition_skipped_between_two_served_ones_is_served_first_next_time() {
         with_sessions(async |sessions| {
-            let id = create(&sessions, 5);
-            assert!(sessions.filter_response(id, [0, 9, 9, 0, 9].into_iter().map(with), |_| ()));
-            assert_eq!(sessions.sessions.borrow()[&id].first, 3);
+            let (id, image) = (create(&sessions, 5), Arc::default());
+            fetch(&sessions, id, &image, |partition| [0, 9, 9, 0, 9][partition as usize]);
+            assert_eq!(fetch(&sessions, id, &image, |_| 0), [3, 4, 0, 1, 2]);
+        });
+    }
+
+    #[test]
+    fn idle_partition_is_read_again_only_after_a_change_even_during_a_fetch() {
+        with_sessions(async |sessions| {
+            let (id, image) = (create(&sessions, 100), Arc::default());
+            let change = |partition| {
+                let (topic_id, partition) = (TopicId([7; 16]), model::PartitionIndex(partition));
+                sessions.on_partition_update(
+                    id,
+                    TopicPartition { topic_id, partition },
+                    Arc::default,
+                );
+                0
+            };
+            assert_eq!(fetch(&sessions, id, &image, |_| change(5)).len(), 100);
+            change(70);
+            assert_eq!(fetch(&sessions, id, &image, |_| 0), [5, 70]);
+            assert!(fetch(&sessions, id, &image, |_| 0).is_empty());
+            timer::sleep(FULL_SCAN_INTERVAL).await;
+            assert_eq!(fetch(&sessions, id, &image, |_| 0).len(), 100);
+            assert_eq!(fetch(&sessions, id, &Arc::default(), |_| 0).len(), 100);
         });
     }
 

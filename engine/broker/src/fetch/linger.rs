@@ -1,6 +1,5 @@
 //! Fetch linger: the broker delays the fetches of a caught-up consumer of busy partitions, so that
-//! it gets one response per `weir.fetch.linger.ms`. A fetch costs about the same for one small
-//! batch as for ten.
+//! it gets one response per linger time. A fetch costs about the same for one small batch as for ten.
 //!
 //! A fetch is delayed only while that gathers several batches. Lagging and mostly idle consumers
 //! never wait. A consumer whose producer waits for each batch to be read is delayed only rarely, to
@@ -18,6 +17,12 @@ use std::time::Duration;
 const SKIPS_MIN: u16 = 4;
 const SKIPS_MAX: u16 = 4096;
 
+/// Unless `weir.fetch.linger.ms` is set, the linger time follows the cost of a fetch. It is this time,
+/// plus `PER_PARTITION` for each partition that the fetch reads, and at most `DEFAULT_MAX`.
+const DEFAULT_MIN: Duration = Duration::from_micros(300);
+const PER_PARTITION: Duration = Duration::from_micros(2);
+const DEFAULT_MAX: Duration = Duration::from_millis(2);
+
 /// A summary of a small response that reached the end of its partitions.
 #[derive(Clone, Copy)]
 pub(crate) struct Tail {
@@ -28,7 +33,7 @@ pub(crate) struct Tail {
 
 #[derive(Default)]
 struct Consumer {
-    /// The time of the last response plus `weir.fetch.linger.ms`.
+    /// The time of the last response plus the linger time.
     linger_until: Nanos,
     ends: i64,
     lingers: bool,
@@ -38,17 +43,17 @@ struct Consumer {
 
 /// The linger state of a shard's consumers, by connection.
 pub(crate) struct Lingers {
-    linger: Cell<Duration>,
+    linger: Cell<Option<Duration>>,
     consumers: RefCell<BTreeMap<SocketAddr, Consumer>>,
 }
 
 impl Lingers {
-    pub(crate) fn new(linger: Duration) -> Self {
+    pub(crate) fn new(linger: Option<Duration>) -> Self {
         Self { linger: Cell::new(linger), consumers: RefCell::default() }
     }
 
     /// Applies a new `weir.fetch.linger.ms` from each consumer's next response on.
-    pub(crate) fn set(&self, linger: Duration) {
+    pub(crate) fn set(&self, linger: Option<Duration>) {
         self.linger.set(linger);
     }
 
@@ -59,19 +64,21 @@ impl Lingers {
         (consumer.lingers && now < consumer.linger_until).then_some(consumer.linger_until)
     }
 
-    /// Records a response, and decides whether the next fetch lingers. `tail` summarizes the
-    /// response on demand.
+    /// Records a response for which this number of partitions was read, and decides whether the next
+    /// fetch lingers. `tail` summarizes the response on demand.
     pub(crate) fn on_response(
         &self,
         peer: SocketAddr,
-        has_lingered: bool,
+        (has_lingered, partitions): (bool, usize),
         now: Nanos,
         tail: impl FnOnce() -> Option<Tail>,
     ) {
         let mut consumers = self.consumers.borrow_mut();
         let consumer = consumers.entry(peer).or_default();
         let is_quick = now < consumer.linger_until;
-        (consumer.linger_until, consumer.lingers) = (now + self.linger.get(), false);
+        let default = || (DEFAULT_MIN + PER_PARTITION * partitions as u32).min(DEFAULT_MAX);
+        let linger = self.linger.get().unwrap_or_else(default);
+        (consumer.linger_until, consumer.lingers) = (now + linger, false);
         let Some(tail) = (has_lingered || is_quick).then(tail).flatten() else { return };
         if std::mem::replace(&mut consumer.ends, tail.ends) == tail.ends {
             return;
@@ -102,14 +109,14 @@ mod tests {
     /// The number of fetches that the broker delays (lingers) for a consumer that fetches again at
     /// once, if each fetch takes `takes_us` microseconds.
     fn lingered(linger_ms: u64, takes_us: u64, tail: impl Fn(i64, bool) -> Option<Tail>) -> i64 {
-        let lingers = Lingers::new(Duration::from_millis(linger_ms));
+        let lingers = Lingers::new(Some(Duration::from_millis(linger_ms)));
         let (peer, mut now, mut count) = (SocketAddr::from(([10, 0, 0, 1], 9)), Nanos(1), 0);
         for number in 1..=FETCHES {
             let until = lingers.until(peer, now);
             assert!(until.is_none_or(|until| until.since(now) <= linger_ms * 1_000_000));
             now = until.unwrap_or(now) + Duration::from_micros(takes_us);
             count += i64::from(until.is_some());
-            lingers.on_response(peer, until.is_some(), now, || tail(number, until.is_some()));
+            lingers.on_response(peer, (until.is_some(), 12), now, || tail(number, until.is_some()));
         }
         lingers.end(peer);
         assert!(lingers.consumers.borrow().is_empty());
@@ -125,6 +132,18 @@ mod tests {
         assert_eq!(lingered(1, 100, busy), FETCHES - 2);
         let with_gaps = |ends, has_lingered| busy(ends, has_lingered && ends % 11 != 0);
         assert!(lingered(1, 100, with_gaps) > FETCHES / 2);
+    }
+
+    #[test]
+    fn default_linger_is_shorter_for_a_fetch_of_few_partitions() {
+        let linger_us = |partitions| {
+            let (lingers, peer) = (Lingers::new(None), SocketAddr::from(([10, 0, 0, 1], 9)));
+            for ends in [1, 2] {
+                lingers.on_response(peer, (false, partitions), Nanos(0), || busy(ends, false));
+            }
+            lingers.until(peer, Nanos(0)).unwrap().0 / 1000
+        };
+        assert_eq!([12, 500, 100_000].map(linger_us), [324, 1300, 2000]);
     }
 
     #[test]

@@ -8,8 +8,9 @@ use model::record_batch::stored_prefix;
 use model::{BatchBuilder, Offset, RecordBatch};
 use partition::Producers;
 use runtime::buffer::{ChunkWriter, SharedBytes};
+use runtime::page_cache::FileRange;
 use std::sync::Arc;
-use storage::{FileRecords, Log};
+use storage::Log;
 use wire::fetch::{AbortedTransaction, FetchResult};
 
 /// A `ShardPart` (one shard's fetch results) that is kept for reuse keeps memory for at most this
@@ -22,9 +23,13 @@ pub(crate) struct ShardPart {
     pub(crate) entries: Vec<Entry>,
     pub(crate) aborted: Vec<AbortedTransaction>,
     pub(crate) pieces: Vec<SharedBytes>,
+    /// The records that are sent from the page cache, each with the index of the next of `pieces`.
+    pub(crate) files: Vec<(usize, FileRange)>,
     pub(crate) bytes: usize,
-    /// The part of `bytes` that is in ranges of files.
-    pub(super) file_bytes: usize,
+    /// The part of `bytes` that is in ranges of files or in the tail cache.
+    pub(super) shared_bytes: usize,
+    /// The further bytes that the partitions could have returned with more memory.
+    pub(crate) lacking_bytes: usize,
     pub(crate) failed: bool,
     /// Set if the response must not wait for `min_bytes`, for example because a follower needs a
     /// new high watermark.
@@ -53,9 +58,9 @@ pub(crate) struct Entry {
     pub(crate) index: u32,
     pub(crate) result: FetchResult,
     pub(crate) pieces: (u32, u32),
-    /// The records, if they are sent from the page cache. The range `pieces` of buffers in memory
-    /// is then empty.
-    pub(crate) file: Option<Box<FileRecords>>,
+    pub(crate) files: (u32, u32),
+    /// Whether the pieces are in the tail cache.
+    pub(crate) is_shared: bool,
     pub(crate) aborted: (u32, u32),
 }
 
@@ -94,8 +99,8 @@ impl ShardPart {
         }
         let (mut ends, mut batches) = (0i64, 0);
         for part in parts() {
-            for Entry { result, pieces, file, .. } in &part.entries {
-                if file.is_some() {
+            for Entry { result, pieces, files, .. } in &part.entries {
+                if files.0 < files.1 {
                     return None;
                 }
                 ends = ends.wrapping_add(result.high_watermark);
@@ -117,8 +122,9 @@ impl ShardPart {
         self.entries.clear();
         self.aborted.clear();
         self.pieces.clear();
+        self.files.clear();
         (self.bytes, self.failed, self.respond_now) = (0, false, false);
-        (self.demand, self.file_bytes) = (0, 0);
+        (self.demand, self.shared_bytes, self.lacking_bytes) = (0, 0, 0);
         self.held.iter().for_each(|held| held.set(0));
     }
 
@@ -127,9 +133,9 @@ impl ShardPart {
         self.held.get_or_insert_with(|| memory.hold()).set_for(fetcher, bytes);
     }
 
-    /// The bytes of this shard's records that are in memory.
+    /// The bytes of this shard's records that only the response holds in memory.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.bytes - self.file_bytes
+        self.bytes - self.shared_bytes
     }
 
     /// The fetch results that the shard with this number has returned, if any.
@@ -149,10 +155,10 @@ impl ShardPart {
 
     /// Replaces the record buffers from the index `first` on with a copy if the tail cache is over
     /// its budget. A response pins the slabs that it references, whereas a copy that the client
-    /// does not read holds only its own bytes.
-    pub(crate) fn unpin_slabs(&mut self, log: &Log, first: usize) {
+    /// does not read holds only its own bytes. Returns whether it has copied them.
+    pub(crate) fn unpin_slabs(&mut self, log: &Log, first: usize) -> bool {
         if !log.home().cache_is_over_budget() || self.pieces.len() == first {
-            return;
+            return false;
         }
         let bytes = self.pieces[first..].iter().map(|piece| piece.len()).sum();
         let mut copy = ChunkWriter::with_capacity(bytes);
@@ -160,6 +166,7 @@ impl ShardPart {
             copy.append(&piece);
         }
         self.pieces.push(copy.share(0..bytes));
+        true
     }
 
     /// Drops the batch that was just read if it exceeds `bytes_max`. Only the first partition with
@@ -266,19 +273,20 @@ impl ShardPart {
     }
 
     /// Adds the aborted transactions that overlap the records of the partition result that was
-    /// added last. If their `offsets` are known, no batch is visited.
+    /// added last. Those cover at least `offsets`. If that `is_all`, no batch is visited.
     pub(crate) fn collect_aborted(
         &mut self,
         producers: &Producers,
-        offsets: Option<(Offset, Offset)>,
+        (from, to): (Offset, Offset),
+        is_all: bool,
     ) {
         if producers.none_aborted() {
             return;
         }
         let entry = self.entries.last_mut().expect("the caller has pushed an entry");
         let records = &self.pieces[entry.pieces.0 as usize..entry.pieces.1 as usize];
-        let in_file = entry.file.as_ref().map(|file| (file.offsets.start, file.offsets.end));
-        let Some((from, to)) = offsets.or(in_file).or_else(|| span_of(records)) else { return };
+        let span = (!is_all).then(|| span_of(records)).flatten();
+        let to = span.map_or(to, |(_, end)| end.max(to));
         self.aborted.extend(producers.aborted(from, to).map(|aborted| AbortedTransaction {
             producer_id: aborted.producer.0,
             first_offset: aborted.first.0,
@@ -288,16 +296,16 @@ impl ShardPart {
 
     /// The current sizes of this shard's own fetch results, to which `roll_back` can later truncate
     /// them.
-    pub(crate) fn mark(&self) -> [usize; 4] {
-        [self.entries.len(), self.aborted.len(), self.pieces.len(), self.bytes]
+    pub(crate) fn mark(&self) -> [usize; 5] {
+        [self.entries.len(), self.aborted.len(), self.pieces.len(), self.bytes, self.shared_bytes]
     }
 
     /// Truncates this shard's own fetch results to the sizes that `mark` returned earlier.
-    pub(crate) fn roll_back(&mut self, [entries, aborted, pieces, bytes]: [usize; 4]) {
+    pub(crate) fn roll_back(&mut self, [entries, aborted, pieces, bytes, shared]: [usize; 5]) {
         self.entries.truncate(entries);
         self.aborted.truncate(aborted);
         self.pieces.truncate(pieces);
-        self.bytes = bytes;
+        (self.bytes, self.shared_bytes, self.lacking_bytes) = (bytes, shared, 0);
         self.failed = self.entries.iter().any(|entry| entry.result.error != model::ErrorCode::None);
     }
 
@@ -320,18 +328,48 @@ impl ShardPart {
         self.failed |= !result.may_have_records();
         let pieces = (range.start as u32, range.end as u32);
         let aborted = (self.aborted.len() as u32, self.aborted.len() as u32);
-        self.entries.push(Entry { index, result, pieces, file: None, aborted });
+        self.entries.push(Entry {
+            index,
+            result,
+            pieces,
+            files: (0, 0),
+            is_shared: false,
+            aborted,
+        });
     }
 
-    /// Attaches records that will be sent from the page cache to the partition result that was
-    /// added last.
-    pub(crate) fn add_file(&mut self, file: FileRecords) {
+    /// Attaches ranges of files to the partition result that was added last. Each comes with the
+    /// number of that result's buffers that precede it.
+    pub(crate) fn add_files(&mut self, files: impl Iterator<Item = (usize, FileRange)>) {
         let entry = self.entries.last_mut().expect("the caller has pushed an entry");
-        assert_eq!(entry.result.records_bytes, 0, "records come from memory or from a file");
-        entry.result.records_bytes = file.range.len();
-        self.bytes += file.range.len();
-        self.file_bytes += file.range.len();
-        entry.file = Some(Box::new(file));
+        entry.files.0 = self.files.len() as u32;
+        for (before, range) in files {
+            entry.result.records_bytes += range.len();
+            self.bytes += range.len();
+            self.shared_bytes += range.len();
+            self.files.push((entry.pieces.0 as usize + before, range));
+        }
+        entry.files.1 = self.files.len() as u32;
+    }
+
+    /// Appends the records of one of these results to those of a response.
+    pub(crate) fn append_records(
+        &self,
+        entry: &Entry,
+        pieces: &mut Vec<SharedBytes>,
+        files: &mut Vec<(usize, FileRange)>,
+    ) {
+        let (first, last) = (entry.pieces.0 as usize, entry.pieces.1 as usize);
+        let ranges = &self.files[entry.files.0 as usize..entry.files.1 as usize];
+        files.extend(ranges.iter().map(|(at, range)| (pieces.len() + at - first, range.clone())));
+        pieces.extend_from_slice(&self.pieces[first..last]);
+    }
+
+    /// Records that all records of the partition result that was added last are in the tail cache.
+    pub(crate) fn mark_shared(&mut self) {
+        let entry = self.entries.last_mut().expect("the caller has pushed an entry");
+        entry.is_shared = true;
+        self.shared_bytes += entry.result.records_bytes;
     }
 }
 

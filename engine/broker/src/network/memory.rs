@@ -168,6 +168,11 @@ impl ResponseMemory {
         self.shortages_seen.replace(shortages) != shortages
     }
 
+    /// Whether more than three quarters of the budget are held.
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        self.budget.held.load(Relaxed) > self.budget.bytes_max / 4 * 3
+    }
+
     /// Whether unsent responses exhaust the budget, or a large response is queued.
     pub(crate) fn is_short(&self) -> bool {
         !self.has_room() || self.turns.is_used()

@@ -36,8 +36,8 @@ pub(crate) trait Host: 'static {
     fn complete_produce(&self, token: Token, index: u32, result: ProduceResult);
     /// Wakes a waiting fetch, because it may find more data now.
     fn wake_fetch(&self, token: Token);
-    /// Notifies a follower's fetch session that an idle partition has changed.
-    fn notify_session(&self, to: IdleFollower, id: TopicPartition);
+    /// Notifies a fetch session that an idle partition has changed.
+    fn notify_session(&self, to: IdleSession, id: TopicPartition);
     /// The shard's latency histograms.
     fn stages(&self) -> &StageTimes;
     /// Called after a flush has failed on a full or failed disk, and the unwritten records were
@@ -70,11 +70,12 @@ pub(crate) enum Role {
     Shadow,
 }
 
-/// A caught-up follower whose incremental fetches skip this partition.
+/// The fetch session of a caught-up client, whose incremental fetches skip this partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct IdleFollower {
-    pub(crate) broker: BrokerId,
-    /// The shard and the ID of the follower's fetch session.
+pub(crate) struct IdleSession {
+    /// The follower, or `None` for a consumer.
+    pub(crate) broker: Option<BrokerId>,
+    /// The shard and the ID of the session.
     pub(crate) shard: u16,
     pub(crate) session_id: i32,
 }
@@ -123,7 +124,9 @@ pub(crate) struct HostedPartition {
     pub(crate) is_lagging: Cell<bool>,
     /// The replica fetches that wait for more written records.
     pub(super) replica_waiters: RefCell<Vec<Token>>,
-    pub(super) idle_followers: RefCell<Vec<IdleFollower>>,
+    pub(super) idle_followers: RefCell<Vec<IdleSession>>,
+    /// The consumers' sessions that skip this partition, each with the time when it last read it.
+    pub(super) idle_consumers: RefCell<Vec<(IdleSession, Nanos)>>,
     pub(super) written_waiters: RefCell<VecDeque<AckWaiter>>,
     pub(super) committed_waiters: RefCell<VecDeque<AckWaiter>>,
     pub(super) fetch_waiters: RefCell<Vec<Token>>,
@@ -178,6 +181,7 @@ impl HostedPartition {
             is_lagging: Cell::new(false),
             replica_waiters: RefCell::default(),
             idle_followers: RefCell::default(),
+            idle_consumers: RefCell::default(),
             written_waiters: RefCell::default(),
             committed_waiters: RefCell::default(),
             fetch_waiters: RefCell::default(),

@@ -121,6 +121,8 @@ pub(crate) struct Tier {
     head: RefCell<Option<Rc<Head>>>,
     /// The start and the end of offset ranges in which reads of the bucket have found no record.
     pub(crate) empty_ranges: RefCell<BTreeMap<Offset, Offset>>,
+    /// The offsets at which fetches have waited for further chunks, and whether that wait lasts.
+    pub(crate) awaited: RefCell<BTreeMap<Offset, bool>>,
     pub(crate) leader: Cell<Option<Box<LeaderState>>>,
     pub(crate) status: Cell<TierStatus>,
     /// The error of the last maintenance, if it is a lasting one.

@@ -1,11 +1,16 @@
 //! Path: hot. Completes the produce and fetch requests that wait for a hosted partition.
 
+use crate::fetch::fetch_sessions::FULL_SCAN_INTERVAL;
 use crate::fetch::pending_requests::Token;
 use crate::partitions::hosted_partition::Host;
 use crate::partitions::hosted_partition::HostedPartition;
-use crate::partitions::hosted_partition::IdleFollower;
+use crate::partitions::hosted_partition::IdleSession;
 use model::{ErrorCode, Offset};
+use runtime::clock;
 use wire::produce::ProduceResult;
+
+/// Further sessions keep reading an idle partition, so that ended ones take bounded memory.
+const IDLE_CONSUMERS_MAX: usize = 128;
 
 impl HostedPartition {
     pub(super) fn release(&self, host: &impl Host) {
@@ -60,7 +65,7 @@ impl HostedPartition {
 
     /// Notifies a follower's session once, when a record is written at `from` or followers have
     /// other updates.
-    pub(crate) fn wait_idle(&self, host: &impl Host, follower: IdleFollower, from: Offset) {
+    pub(crate) fn wait_idle(&self, host: &impl Host, follower: IdleSession, from: Offset) {
         if from < self.leader.borrow().written() {
             return host.notify_session(follower, self.id);
         }
@@ -71,6 +76,30 @@ impl HostedPartition {
             // notified.
             Some(known) => host.notify_session(std::mem::replace(known, follower), self.id),
             None => idle.push(follower),
+        }
+    }
+
+    /// Notifies a consumer's session once, when the high watermark advances or the partition fails.
+    pub(crate) fn watch(&self, host: &impl Host, session: IdleSession) {
+        let (mut idle, now) = (self.idle_consumers.borrow_mut(), clock::now());
+        idle.retain(|(known, at)| {
+            // A session that has missed its full scans has probably ended.
+            let is_old = *known != session && now > *at + 3 * FULL_SCAN_INTERVAL;
+            if is_old {
+                host.notify_session(*known, self.id);
+            }
+            *known != session && !is_old
+        });
+        match idle.len() {
+            ..IDLE_CONSUMERS_MAX => idle.push((session, now)),
+            _ => host.notify_session(session, self.id),
+        }
+    }
+
+    /// Makes the sessions of idle consumers read the partition again.
+    pub(crate) fn notify_consumers(&self, host: &impl Host) {
+        for (session, _) in self.idle_consumers.borrow_mut().drain(..) {
+            host.notify_session(session, self.id);
         }
     }
 
@@ -90,6 +119,7 @@ impl HostedPartition {
     }
 
     pub(super) fn wake_fetches(&self, host: &impl Host) {
+        self.notify_consumers(host);
         for token in self.fetch_waiters.borrow_mut().drain(..) {
             host.wake_fetch(token);
         }

@@ -37,6 +37,12 @@ const SMALL_CHUNK_BYTES: usize = 64 * 1024;
 const SMALL_BYTES: u64 = 256 * 1024;
 /// One request reads ahead at most this many chunks.
 const CHUNKS_PER_REQUEST: usize = 4;
+/// A fetch waits for further chunks if they would add this much to it.
+const LARGE_GAP_BYTES: usize = 1024 * 1024;
+/// That wait ends before the one of a default fetch, and before unread chunks may be evicted.
+const AWAIT_MAX: Duration = Duration::from_millis(400);
+/// A partition remembers this number of offsets at which a fetch has waited for further chunks.
+const AWAITED_MAX: usize = 1024;
 /// A partition remembers this number of offset ranges without records.
 const EMPTY_RANGES_MAX: usize = 1024;
 
@@ -75,6 +81,54 @@ fn on_read(shard: &Shard, id: TopicPartition, chunk: &CachedChunk, progress: Pro
         let growth = if is_small { 16 } else { 2 * chunk.window };
         spawn(read_ahead(shard.rc(), id, chunk.end, most.min(growth * chunk.window)));
     }
+}
+
+/// Whether a large fetch should wait for more chunks than those that are cached from `offset` on. If
+/// so, it starts their downloads, which wake the fetch. After that wait, the fetch takes what is there.
+pub(crate) fn awaits_more(
+    shard: &Shard,
+    hosted: &HostedPartition,
+    (offset, below): (Offset, Offset),
+    bytes_max: usize,
+) -> bool {
+    let (id, below, cache) = (hosted.id, below.min(hosted.log.log_start()), &shard.remote.cache);
+    let (mut next, mut bytes, mut chunks) = (offset, 0, 0);
+    while bytes + LARGE_GAP_BYTES <= bytes_max && next < below {
+        if let Some(chunk) = cache.find(id, next) {
+            (next, bytes, chunks) = (chunk.end, bytes + chunk.bytes.len(), chunks + 1);
+            continue;
+        }
+        let mut awaited = hosted.tier.awaited.borrow_mut();
+        if let Some(is_waiting) = awaited.get(&offset).copied().or((chunks == 0).then_some(false)) {
+            if !is_waiting {
+                awaited.remove(&offset);
+            }
+            return is_waiting;
+        }
+        if awaited.len() == AWAITED_MAX {
+            awaited.clear();
+        }
+        awaited.insert(offset, true);
+        let chunk_bytes = (bytes / chunks).max(1);
+        let window = (bytes_max - bytes).div_ceil(chunk_bytes).min(WINDOW_MAX);
+        let (window, shard) = (window.min(cache.window_max(chunk_bytes)), shard.rc());
+        spawn(async move {
+            let mut downloads = Box::pin(async {
+                read_ahead(Rc::clone(&shard), id, next, window).await;
+                shard.remote.cache.until_downloaded(id, next, window).await;
+            });
+            let is_late = timer::within(AWAIT_MAX, downloads.as_mut()).await.is_none();
+            if let Some(hosted) = shard.replica(id) {
+                hosted.tier.awaited.borrow_mut().entry(offset).and_modify(|waits| *waits = false);
+                hosted.wake_all(&*shard);
+            }
+            if is_late {
+                downloads.await;
+            }
+        });
+        return true;
+    }
+    false
 }
 
 /// Appends whole batches from the one that holds `offset`, below `below` and up to `bytes_max`, but

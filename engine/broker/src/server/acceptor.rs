@@ -13,6 +13,7 @@ use metadata::broker_settings::CONNECTIONS_MAX;
 use runtime::socket::{Listener, Socket};
 use runtime::{clock, spawn, timer};
 use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::rc::Rc;
@@ -50,7 +51,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// checks. Returning them every second doubled the page faults of a bulk load on a disk that stalls
 /// occasionally.
 const TRIM_SWEEPS: u64 = 10;
-/// A client that reads nothing for this time is disconnected if it holds memory that is short.
+/// A client that reads nothing for this time is disconnected if others need its memory.
 const UNREAD_MAX: Duration = Duration::from_secs(5);
 /// A fetch response with less memory than this is mostly ranges of files, and may stay unread.
 const FETCH_HEADER_BYTES: usize = 16 * 1024;
@@ -71,21 +72,40 @@ impl Peer {
         SWEEP_INTERVAL * looks
     }
 
-    /// Closes the connection if its client has stopped reading, and is therefore idle or
-    /// `holds_short_memory`.
-    fn close_if_stalled(&self, holds_short_memory: bool) {
-        let unread = self.unread_time();
-        if unread >= UNREAD_MAX && holds_short_memory {
-            let address = self.socket.peer_address();
-            warning_of!(
-                address,
-                "Closed a connection that did not read its response while others waited for memory.",
-                peer = address.map_or_else(|| "?".to_owned(), |peer| peer.to_string()),
-                unread_seconds = unread.as_secs()
-            );
-            self.socket.shutdown();
-        } else if unread >= self.idle_max.max(SWEEP_INTERVAL) {
-            self.socket.shutdown();
+    /// Closes the connection, and releases its share of the budgets at once.
+    fn close_for_memory(&self, unread: Duration) {
+        let address = self.socket.peer_address();
+        warning_of!(
+            address,
+            "Closed a connection that did not read its response while others waited for memory.",
+            peer = address.map_or_else(|| "?".to_owned(), |peer| peer.to_string()),
+            unread_seconds = unread.as_secs()
+        );
+        self.socket.shutdown();
+        self.unsent.fetches.set(0);
+        self.unsent.others.set(0);
+    }
+}
+
+/// Closes as many `stalled` connections as it takes to free the memory that other clients wait for,
+/// starting with those that hold the most.
+fn free_wanted_memory(shard: &Shard, mut stalled: Vec<(&Peer, Duration)>) {
+    let (memory, responses, now) =
+        (&shard.node.fetch_memory, &shard.budgets.responses, clock::now());
+    let was_short = responses.take_was_short();
+    stalled.sort_by_key(|(peer, _)| {
+        Reverse((
+            peer.unsent.fetches.bytes() + peer.unsent.others.bytes(),
+            peer.unsent.shared.get(),
+        ))
+    });
+    for (peer, unread) in stalled {
+        let Unsent { fetches, others, shared } = &*peer.unsent;
+        if others.bytes() > 0 && was_short && responses.is_nearly_full()
+            || fetches.bytes() >= FETCH_HEADER_BYTES && memory.is_wanted(now)
+            || shared.get() > 0 && memory.release_wanted_slabs(shared.get(), now)
+        {
+            peer.close_for_memory(unread);
         }
     }
 }
@@ -131,6 +151,7 @@ impl Acceptor {
             unsent: Rc::new(Unsent {
                 fetches: shard.node.fetch_memory.hold(),
                 others: shard.budgets.responses.hold(),
+                shared: Cell::new(0),
             }),
             idle_max: shard.node.config.listener_limits[listener].idle_max,
             socket: Rc::clone(socket),
@@ -237,19 +258,20 @@ impl Acceptor {
             }
             shard.release_excess();
             shard.fetches.sessions.evict_if_slots_are_taken();
-            let is_short = shard.budgets.responses.take_was_short();
-            for peer in self.peers.borrow().values() {
+            let (peers, mut stalled) = (self.peers.borrow(), Vec::new());
+            for peer in peers.values() {
                 peer.access.check_certificate(&peer.socket);
                 let receives = peer.socket.receives();
                 if peer.receives.replace(receives) == receives {
                     peer.socket.interrupt();
                 }
-                let Unsent { fetches, others } = &*peer.unsent;
-                peer.close_if_stalled(
-                    is_short && others.bytes() > 0
-                        || fetches.bytes() >= FETCH_HEADER_BYTES && fetches.is_contended(),
-                );
+                match peer.unread_time() {
+                    unread if unread >= peer.idle_max.max(SWEEP_INTERVAL) => peer.socket.shutdown(),
+                    unread if unread >= UNREAD_MAX => stalled.push((peer, unread)),
+                    _ => {}
+                }
             }
+            free_wanted_memory(&shard, stalled);
         }
     }
 }

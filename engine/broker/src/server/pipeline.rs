@@ -54,6 +54,8 @@ pub(super) struct InFlight<F> {
 pub(crate) struct Unsent {
     pub(super) fetches: HeldFetch,
     pub(super) others: HeldResponse,
+    /// The bytes of a fetch response that are in a tail cache's slabs.
+    pub(super) shared: Cell<usize>,
 }
 
 pub(super) struct Pipeline<F> {
@@ -188,6 +190,15 @@ impl<F> Pipeline<F> {
         }
     }
 
+    fn on_sent(&self, key: ApiKey, bytes: usize) {
+        // The acceptor releases the memory of a connection that it closes.
+        self.change_unsent(key, |unsent| unsent.saturating_sub(bytes));
+        if key == ApiKey::Fetch {
+            self.unsent.shared.set(0);
+        }
+        self.count(key, -1);
+    }
+
     pub(super) fn unsent_bytes(&self) -> usize {
         self.unsent.fetches.bytes() + self.unsent.others.bytes()
     }
@@ -243,6 +254,10 @@ impl<F: Future<Output = Outcome>> InFlight<F> {
             self.future.as_mut().set(None);
             self.request = None;
             self.bytes = outcome.memory_bytes();
+            if let Outcome::Records { shared_bytes, .. } = outcome {
+                self.bytes -= shared_bytes;
+                pipeline.unsent.shared.set(shared_bytes);
+            }
             pipeline.change_unsent(self.key, |unsent| unsent + self.bytes);
             self.outcome = Some(outcome);
         }
@@ -306,7 +321,7 @@ pub(super) async fn respond<F: Future<Output = Outcome>>(
                         pieces.append(&mut response);
                         shard.buffers.give_back_pieces(response);
                     }
-                    Outcome::RespondWithFiles(mut response, ranges) => {
+                    Outcome::Records { pieces: mut response, files: ranges, .. } => {
                         files.extend(ranges.into_iter().map(|(at, one)| (pieces.len() + at, one)));
                         pieces.append(&mut response);
                         shard.buffers.give_back_pieces(response);
@@ -331,10 +346,7 @@ pub(super) async fn respond<F: Future<Output = Outcome>>(
             pipeline.has_sent.set(true);
             shard.stages().ended(Stage::Send, began);
         }
-        for (key, bytes) in completed.drain(..) {
-            pipeline.change_unsent(key, |unsent| unsent - bytes);
-            pipeline.count(key, -1);
-        }
+        completed.drain(..).for_each(|(key, bytes)| pipeline.on_sent(key, bytes));
         pipeline.changed.notify();
         if let Some(why) = close {
             return Err(CloseReason::Requested(why));

@@ -222,7 +222,7 @@ impl Throttling {
 
 /// The first piece of a response, which starts with the length of the frame.
 fn head_of(outcome: &mut Outcome) -> Option<&mut SharedBytes> {
-    let (Outcome::Respond(pieces) | Outcome::RespondWithFiles(pieces, _)) = outcome else {
+    let (Outcome::Respond(pieces) | Outcome::Records { pieces, .. }) = outcome else {
         return None;
     };
     pieces.first_mut().filter(|head| head.len() > PREFIX_BYTES)

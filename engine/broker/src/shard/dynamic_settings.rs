@@ -39,7 +39,7 @@ impl Shard {
         let number = |name| image.dynamic_value::<u64>(name);
         self.fetches
             .lingers
-            .set(number(FETCH_LINGER).map_or(config.fetch_linger, Duration::from_millis));
+            .set(number(FETCH_LINGER).map(Duration::from_millis).or(config.fetch_linger));
         if self.id() != 0 {
             return;
         }

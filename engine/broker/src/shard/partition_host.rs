@@ -2,7 +2,7 @@
 
 use crate::fetch::pending_requests::Token;
 use crate::observe::stages::StageTimes;
-use crate::partitions::hosted_partition::{Host, IdleFollower};
+use crate::partitions::hosted_partition::{Host, IdleSession};
 use crate::partitions::isr_proposal::IsrProposal;
 use crate::shard::shard::Message;
 use crate::shard::shard::Shard;
@@ -29,14 +29,15 @@ impl Host for Shard {
         }
     }
 
-    fn notify_session(&self, to: IdleFollower, id: TopicPartition) {
+    fn notify_session(&self, to: IdleSession, id: TopicPartition) {
         if usize::from(to.shard) != self.id() {
-            self.mailbox.send(usize::from(to.shard), Message::SessionUpdate { to, id });
-        } else if let Some(token) =
-            self.fetches.replica_sessions.on_partition_update(to.session_id, id)
-        {
-            self.wake_fetch(token);
+            return self.mailbox.send(usize::from(to.shard), Message::SessionUpdate { to, id });
         }
+        let waiting = match to.broker {
+            Some(_) => self.fetches.replica_sessions.on_partition_update(to.session_id, id),
+            None => self.fetches.sessions.on_partition_update(to.session_id, id, || self.image()),
+        };
+        waiting.into_iter().for_each(|token| self.wake_fetch(token));
     }
 
     fn stages(&self) -> &StageTimes {

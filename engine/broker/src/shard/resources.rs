@@ -39,6 +39,7 @@ impl Shard {
         self.logs.shrink_journals();
         self.size_tail_cache();
         self.cache.trim();
+        self.node.fetch_memory.want_slabs(self.cache.pinned_excess_bytes(), runtime::clock::now());
         if self.cache.is_out_of_shared_memory()
             && !self.node.has_logged_memory_failure.swap(true, Relaxed)
         {

@@ -20,8 +20,9 @@ const LARGE_RESPONSE_BYTES: usize = 64 * 1024;
 pub(crate) enum Outcome {
     /// Send these bytes.
     Respond(Vec<SharedBytes>),
-    /// Send these bytes, and each range of a file before the piece with its index.
-    RespondWithFiles(Vec<SharedBytes>, Vec<(usize, FileRange)>),
+    /// Send these pieces, and each range of a file before the piece with its index. `shared_bytes` of
+    /// the pieces are in a tail cache.
+    Records { pieces: Vec<SharedBytes>, files: Vec<(usize, FileRange)>, shared_bytes: usize },
     /// Send nothing (`acks=0`).
     NoResponse,
     /// Close the connection, for this reason.
@@ -29,14 +30,10 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    pub(crate) fn of(pieces: Vec<SharedBytes>, files: Vec<(usize, FileRange)>) -> Self {
-        if files.is_empty() { Self::Respond(pieces) } else { Self::RespondWithFiles(pieces, files) }
-    }
-
     /// The bytes of the response that are in memory.
     pub(crate) fn memory_bytes(&self) -> usize {
         match self {
-            Self::Respond(pieces) | Self::RespondWithFiles(pieces, _) => {
+            Self::Respond(pieces) | Self::Records { pieces, .. } => {
                 pieces.iter().map(|piece| piece.len()).sum()
             }
             Self::NoResponse | Self::Close(_) => 0,

@@ -8,7 +8,7 @@ use crate::network::request::Request;
 use crate::observe::request_counts::RequestCounts;
 use crate::observe::stages::StageTimes;
 use crate::observe::topic_traffic::TopicTraffic;
-use crate::partitions::hosted_partition::{HostedPartition, IdleFollower, Role};
+use crate::partitions::hosted_partition::{HostedPartition, IdleSession, Role};
 use crate::shard::budgets::Budgets;
 use crate::shard::buffers::Buffers;
 use crate::shard::catalogue::Catalogue;
@@ -72,7 +72,7 @@ pub(crate) enum Message {
     /// the sender's part of the response again.
     Moved { token: Token, at: Nanos },
     /// A partition that is idle in a follower's fetch session has changed.
-    SessionUpdate { to: IdleFollower, id: TopicPartition },
+    SessionUpdate { to: IdleSession, id: TopicPartition },
     /// A closure that runs on the receiver, for work outside the hot path.
     Call(Box<dyn FnOnce(&Rc<Shard>) + Send>),
     /// A closure from the metrics thread that runs on the receiver. It is not counted as a message

@@ -4,12 +4,15 @@
 use model::crc32c;
 use model::limits::INDEX_INTERVAL_BYTES;
 use model::{Offset, RecordBatch};
+use std::collections::VecDeque;
 
 const MAGIC: &[u8; 8] = b"WEIRIDX1";
 const HEADER_BYTES: usize = 20;
 const ENTRY_BYTES: usize = 24;
 /// The first of several entries ends with this value if every batch of the segment has records.
 const NO_EMPTY_BATCH: u32 = 1;
+/// An index remembers the ends of this number of reads.
+const READ_ENDS_MAX: usize = 32;
 
 /// An index entry, which points at one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +39,8 @@ pub struct SegmentIndex {
     tail: Option<(u32, u32)>,
     /// Whether a batch has no records, or the index file does not rule that out.
     pub(crate) may_have_empty_batch: bool,
+    /// The offsets and positions at which recent reads have ended, and the next ones will start.
+    read_ends: VecDeque<(Offset, u32)>,
 }
 
 impl SegmentIndex {
@@ -92,6 +97,19 @@ impl SegmentIndex {
         // A consumer that keeps up needs one of the last entries.
         let recent = self.entries.iter().rev().take(4).find(|entry| is_before(entry));
         recent.or_else(|| self.entries[..self.entries.partition_point(is_before)].last())
+    }
+
+    /// Remembers the offset and the position after a verified batch.
+    pub(crate) fn on_read(&mut self, next: Offset, position: u32) {
+        if self.read_end_at(next).is_none() {
+            self.read_ends.truncate(READ_ENDS_MAX - 1);
+            self.read_ends.push_front((next, position));
+        }
+    }
+
+    /// The position of the first batch at or after `offset`, if a recent read has ended there.
+    pub(crate) fn read_end_at(&self, offset: Offset) -> Option<u32> {
+        self.read_ends.iter().find(|(next, _)| *next == offset).map(|(_, position)| *position)
     }
 
     /// The entry from which to scan for the first batch that reaches `timestamp`.

@@ -9,6 +9,7 @@ pub mod cache_budget;
 pub(crate) mod compact;
 mod compacted_offsets;
 mod extents;
+pub mod fetch_read;
 pub(crate) mod flush;
 pub mod handover;
 pub mod index;

@@ -6,6 +6,7 @@ use crate::directory::open_file::OpenFile;
 use crate::log::index::{SegmentIndex, header_of};
 use crate::log::log::{Log, LogState, ReadEnd, block_floor, open_file};
 use crate::log::recovery::{Walk, walk};
+use crate::log::verifier::Head;
 use model::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES, INDEX_INTERVAL_BYTES};
 use model::{LeaderEpoch, Offset, RecordBatch};
 use runtime::buffer::{ChunkWriter, SharedBytes};
@@ -13,6 +14,8 @@ use runtime::fs;
 use runtime::page_cache::{CachedFile, page_bytes};
 use std::cmp::Ordering;
 use std::io;
+use std::ops::Range;
+use std::path::Path;
 use std::rc::Rc;
 
 /// How a read reaches the disk.
@@ -24,28 +27,28 @@ pub(super) enum Via {
     PageCache,
 }
 
-/// The last indexed batch at or before an offset, from which a read scans, and the bounds of that
-/// scan.
-struct SearchFrom {
-    start: u32,
-    /// The base offset of the indexed batch at which the scan starts.
-    due: Offset,
+/// A batch at or before an offset, from which a read scans, and the bounds of that scan.
+#[derive(Clone, Copy)]
+pub(super) struct SearchFrom {
+    pub(super) start: u32,
+    /// The base offset of the batch at which the scan starts.
+    pub(super) due: Offset,
     /// Whether the segment is compacted, so that offsets may be skipped.
-    has_gaps: bool,
+    pub(super) has_gaps: bool,
     /// The position up to which the segment is written.
-    end: u32,
+    pub(super) end: u32,
     /// The base offset of the next segment. In a compacted segment, where offsets may be skipped,
     /// nothing else bounds a batch's offset.
-    ends_at: Offset,
+    pub(super) ends_at: Offset,
 }
 
 /// The result of one read of a segment.
-struct ReadOnce {
-    bytes: usize,
+pub(super) struct ReadOnce {
+    pub(super) bytes: usize,
     /// Whether any of the batches has a record.
-    has_records: bool,
+    pub(super) has_records: bool,
     /// The offset at which the next read continues.
-    next: Offset,
+    pub(super) next: Offset,
 }
 
 impl ReadOnce {
@@ -123,8 +126,7 @@ impl Log {
         Ok(ReadEnd { bytes: total, end: offset })
     }
 
-    /// Long: one scan, whose steps share its position.
-    async fn read_disk_once(
+    pub(super) async fn read_disk_once(
         &self,
         via: Via,
         offset: Offset,
@@ -138,10 +140,24 @@ impl Log {
         if let Some(ReadEnd { bytes, end }) = self.read_tail(offset, bytes_max, below, out) {
             return Ok(ReadOnce { bytes, has_records: true, next: end });
         }
-        let SearchFrom { start, due, has_gaps, end, ends_at } = self.search_from(index, offset);
+        let from = self.search_from(index, offset);
+        let window = self.window_from(index, from.start, bytes_max);
+        self.copy_batches(via, (index, from, window), offset..below, bytes_max, out).await
+    }
+
+    /// Reads `window` bytes of a segment, or more if the first requested batch needs that. Appends
+    /// the whole, verified batches of `offsets` that fit into `bytes_max`, and at least one.
+    pub(super) async fn copy_batches(
+        &self,
+        via: Via,
+        (index, from, mut window): (usize, SearchFrom, usize),
+        Range { start: offset, end: below }: Range<Offset>,
+        bytes_max: usize,
+        out: &mut Vec<SharedBytes>,
+    ) -> Result<ReadOnce, StorageError> {
+        let SearchFrom { start, due, has_gaps, end, ends_at } = from;
         let corrupt_at = |at: usize| self.corrupt_in_window(index, u64::from(start) + at as u64);
-        let (mut window, size) =
-            (self.window_from(index, start, bytes_max), (end - start) as usize);
+        let size = (end - start) as usize;
         loop {
             window = self.to_whole_intervals(index, start, window.min(size));
             let bytes = self.read_window_via(via, index, start, window).await?;
@@ -184,7 +200,7 @@ impl Log {
                     break;
                 }
             }
-            let Some((first_at, first_total)) = first else {
+            let Some((first_at, _)) = first else {
                 if bytes.len() >= size || bytes.len() < window {
                     return Err(corrupt_at(at));
                 }
@@ -193,11 +209,10 @@ impl Log {
                 window = (window * 2).max(at + total + BATCH_HEADER_BYTES);
                 continue;
             };
-            // Another read continues one without records, which must not end in a partial batch.
-            let stop = if has_records { at } else { whole };
-            let len = (stop - first_at).min(bytes_max.max(first_total));
-            out.push(bytes.slice(first_at..first_at + len));
-            return Ok(ReadOnce { bytes: len, has_records, next });
+            let segment = &mut self.state.borrow_mut().segments[index];
+            segment.index.iter_mut().for_each(|known| known.on_read(next, start + whole as u32));
+            out.push(bytes.slice(first_at..whole));
+            return Ok(ReadOnce { bytes: whole - first_at, has_records, next });
         }
     }
 
@@ -214,7 +229,7 @@ impl Log {
     }
 
     /// Finds where to start scanning a segment for the batch that holds `offset`.
-    fn search_from(&self, index: usize, offset: Offset) -> SearchFrom {
+    pub(super) fn search_from(&self, index: usize, offset: Offset) -> SearchFrom {
         let state = self.state.borrow();
         let segment = &state.segments[index];
         assert!(segment.base <= offset, "the offset is at least the segment's base offset");
@@ -296,21 +311,32 @@ impl Log {
         }
     }
 
-    async fn read_window_via(
+    pub(super) async fn read_window_via(
         &self,
         via: Via,
         index: usize,
         position: u32,
         len: usize,
     ) -> Result<SharedBytes, StorageError> {
-        let is_stable = position as usize + len <= self.state.borrow().stable_end(index) as usize;
-        if via == Via::Direct || !is_stable {
+        let stable_end = self.state.borrow().stable_end(index);
+        let stable = len.min(stable_end.saturating_sub(position) as usize);
+        if via == Via::Direct || stable == 0 {
             return self.read_window(index, position, len).await;
         }
         let file = self.cached_file(index).await?;
-        let read = file.file().read_at(self.read_buffer(len), u64::from(position), len).await;
+        let last_page = match len - stable {
+            0 => None,
+            rest => Some(self.read_window(index, stable_end, rest).await?),
+        };
+        let (mut read, mut writer) =
+            file.file().read_at(self.read_buffer(len), u64::from(position), stable).await;
         // A file that has lost its end still has the batches before that.
-        self.finish_read(index, position, *read.0.as_ref().unwrap_or(&len), read)
+        if let (Ok(bytes), Some(last_page)) = (&mut read, last_page)
+            && *bytes == stable
+        {
+            *bytes += writer.append(&last_page);
+        }
+        self.finish_read(index, position, *read.as_ref().unwrap_or(&len), (read, writer))
     }
 
     pub(super) async fn cached_file(
@@ -428,6 +454,33 @@ impl Log {
         next
     }
 
+    /// The content of a segment's index file, or an empty index if that is missing or corrupt.
+    async fn stored_index(&self, index: usize, path: &Path) -> SegmentIndex {
+        let stored = fs::read(path).await.ok();
+        let end = self.state.borrow().written_end(index);
+        let loaded = stored.and_then(|bytes| SegmentIndex::decode(&bytes, u64::from(end)));
+        loaded.unwrap_or_else(SegmentIndex::new)
+    }
+
+    /// If one large batch fills a segment from `position` on, adds it to `loaded` by its header alone,
+    /// and returns the position and the offset after it.
+    async fn index_large_last_batch(
+        &self,
+        index: usize,
+        (position, due): (u32, Offset),
+        loaded: &mut SegmentIndex,
+    ) -> Option<(u32, Offset)> {
+        let base = self.state.borrow().segments[index].base;
+        let SearchFrom { has_gaps, end, ends_at, .. } = self.search_from(index, base);
+        let room = end.checked_sub(position).filter(|room| *room > INDEX_INTERVAL_BYTES)?;
+        let bytes = self.read_window(index, position, BATCH_HEADER_BYTES).await.ok()?;
+        let head = Head(*bytes.first_chunk()?);
+        (head.fits(&(due..ends_at), has_gaps, room) && head.bytes() == room).then(|| {
+            loaded.on_batch(base, head.base(), position, &head.0, head.max_timestamp());
+            (end, head.end())
+        })
+    }
+
     /// Loads or rebuilds a segment's index. Unless the index is already in memory, it also calls
     /// `visit` with the segment's batches from offset `shown` on, and with some before it.
     async fn load_index_visiting(
@@ -445,13 +498,15 @@ impl Log {
             let paths = (segment.log_path(&self.dir()), segment.index_path(&self.dir()));
             (paths.0, paths.1, segment.base, segment.compacted.is_some())
         };
-        let stored = fs::read(&index_path).await.ok();
-        let end = self.state.borrow().written_end(index);
-        let loaded = stored.and_then(|bytes| SegmentIndex::decode(&bytes, u64::from(end)));
-        let mut loaded = loaded.unwrap_or_else(SegmentIndex::new);
+        let mut loaded = self.stored_index(index, &index_path).await;
         let mut from = loaded
             .last()
             .map_or((0, base), |e| (e.position, base.plus(i64::from(e.relative_offset))));
+        let first_shown =
+            loaded.entry_before(shown.0 - base.0).filter(|e| e.position < from.0).copied();
+        if shown == Offset(i64::MAX) && loaded.last().is_some() {
+            from = self.index_large_last_batch(index, from, &mut loaded).await.unwrap_or(from);
+        }
         let _permit = self.home().acquire_file_permit(self).await;
         let file = open_file(&path, self.home().direct, false)?;
         // CRCs are checked when batches are read, so that one corrupt payload does not hide the
@@ -464,7 +519,7 @@ impl Log {
             epoch: LeaderEpoch(i32::MIN),
             gaps,
         };
-        if let Some(entry) = loaded.entry_before(shown.0 - base.0).filter(|e| e.position < from.0) {
+        if let Some(entry) = first_shown {
             let known = plan((entry.position, base.plus(i64::from(entry.relative_offset))), from.0);
             walk(&path, &file, known, |batch, _| visit(batch)).await?;
         }

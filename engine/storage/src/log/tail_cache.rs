@@ -356,6 +356,15 @@ impl TailCache {
         self.pools.borrow().iter().map(ChunkPool::allocated_bytes).sum()
     }
 
+    /// The bytes that responses must release, if the evicted slabs that they hold leave less than a
+    /// quarter of the cache for new records. A slab counts once, however many responses hold it.
+    #[must_use]
+    pub fn pinned_excess_bytes(&self) -> usize {
+        let pinned: usize = self.pools.borrow().iter().map(ChunkPool::pinned_bytes).sum();
+        let budget = self.budget_bytes.get().max(self.fair_bytes.get());
+        if pinned > budget / 4 * 3 { pinned - budget / 2 } else { 0 }
+    }
+
     pub(crate) fn is_over_budget(&self) -> bool {
         self.bytes_made() > self.budget_bytes.get()
     }

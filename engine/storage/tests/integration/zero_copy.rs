@@ -117,7 +117,15 @@ fn valid_batches(mut bytes: &[u8]) -> Vec<(i64, i32)> {
 }
 
 fn bounds(below: Offset) -> FetchBounds {
-    FetchBounds { below, bytes_max: FETCH_BYTES, memory_bytes_max: Some(FETCH_BYTES) }
+    let (bytes_max, memory_bytes_max) = (FETCH_BYTES, Some(FETCH_BYTES));
+    FetchBounds {
+        below,
+        bytes_max,
+        memory_bytes_max,
+        is_first: true,
+        is_background: false,
+        until: runtime::clock::Nanos(u64::MAX),
+    }
 }
 
 async fn range_at(log: &Log, offset: i64) -> FileRange {
@@ -125,7 +133,7 @@ async fn range_at(log: &Log, offset: i64) -> FileRange {
     let read = log
         .read_for_fetch(Offset(offset), bounds(log.log_end()), Delivery::ZeroCopy, &mut out)
         .await;
-    read.unwrap().file.expect("the offset has an index entry").range
+    read.unwrap().files.remove(0).1
 }
 
 /// The offsets that a consumer gets until its first error. No response may have an invalid batch.
@@ -136,20 +144,21 @@ async fn consume(log: &Log, mut offset: i64, below: i64) -> Vec<i64> {
         let read = log
             .read_for_fetch(Offset(offset), bounds(Offset(below)), Delivery::ZeroCopy, &mut out)
             .await;
-        let bytes = match read.map(|read| read.file) {
-            Err(_) => break,
-            Ok(None) => out.iter().flat_map(|piece| piece.to_vec()).collect(),
-            Ok(Some(file)) => match sent(&file.range).await {
-                (bytes, true) => bytes,
-                // The connection has closed, and the consumer repeats the fetch.
-                (bytes, false) => {
-                    assert!(
-                        bytes.len() < file.range.len() && !std::mem::replace(&mut has_failed, true)
-                    );
-                    continue;
-                }
-            },
-        };
+        let Ok(read) = read else { break };
+        let mut pieces = Vec::from_iter(out.iter().map(|piece| piece.to_vec()));
+        let mut is_closed = false;
+        for (at, range) in read.files.iter().rev() {
+            let (bytes, is_sent) = sent(range).await;
+            assert!(is_sent || bytes.len() < range.len());
+            is_closed |= !is_sent;
+            pieces.insert(*at, bytes);
+        }
+        if is_closed {
+            // The consumer repeats the fetch.
+            assert!(!std::mem::replace(&mut has_failed, true));
+            continue;
+        }
+        let bytes = pieces.concat();
         let batches = valid_batches(&bytes);
         assert!(bytes.len() <= FETCH_BYTES && batches.len() == bytes.len() / 10_072, "at {offset}");
         offsets.extend(batches.iter().map(|(offset, _)| offset));
@@ -241,7 +250,7 @@ fn unread_responses_hold_a_bounded_number_of_files() {
         let read = log
             .read_for_fetch(Offset(0), bounds(log.log_end()), Delivery::ZeroCopy, &mut out)
             .await;
-        assert!(read.unwrap().file.is_none() && valid_batches(&out[0]).len() == 16);
+        assert!(read.unwrap().files.is_empty() && valid_batches(&out[0]).len() == 16);
         drop(held);
         range_at(log, 0).await;
     });
@@ -278,7 +287,7 @@ fn without_direct_io_every_fetch_copies_its_records() {
             let read = log
                 .read_for_fetch(Offset(0), bounds(log.log_end()), Delivery::ZeroCopy, &mut out)
                 .await;
-            assert!(read.unwrap().file.is_none() && valid_batches(&out[0]).len() == 16);
+            assert!(read.unwrap().files.is_empty() && valid_batches(&out[0]).len() == 16);
         }
     });
 }
@@ -313,7 +322,7 @@ fn read_continues_past_filler_with_whole_batches_and_never_sends_it_unseen() {
             for offset in (BATCHES - 10..BATCHES).map(Offset) {
                 let (bounds, mut out) = (bounds(log.log_end()), Vec::new());
                 let read = log.read_for_fetch(offset, bounds, Delivery::ZeroCopy, &mut out).await;
-                assert!(read.unwrap().file.is_none() && log.may_have_empty_batch(offset));
+                assert!(read.unwrap().files.is_empty() && log.may_have_empty_batch(offset));
             }
             range_at(log, 0).await;
         };

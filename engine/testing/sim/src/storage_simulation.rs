@@ -647,15 +647,23 @@ async fn read_all(log: &Log, start: Offset, end: Offset) -> Result<Vec<Batch>, S
     while offset < end {
         out.clear();
         if log.read_cached(offset, 100_000, end, &mut out) == Read::Miss {
-            let bounds =
-                FetchBounds { below: end, bytes_max: 100_000, memory_bytes_max: Some(100_000) };
+            let bounds = FetchBounds {
+                below: end,
+                bytes_max: 100_000,
+                memory_bytes_max: Some(100_000),
+                is_first: true,
+                is_background: false,
+                until: runtime::clock::Nanos(u64::MAX),
+            };
             let read = log.read_for_fetch(offset, bounds, Delivery::ZeroCopy, &mut out).await?;
-            // If the zero-copy read fails, `read_disk` repeats it and reports the error.
-            if let Some(file) = read.file {
-                match file.range.read().await {
-                    Ok(bytes) => out.push(bytes),
-                    Err(_) => drop(log.read_disk(offset, 100_000, end, &mut out).await?),
-                }
+            for (at, range) in read.files.into_iter().rev() {
+                let Ok(bytes) = range.read().await else {
+                    // `read_disk` repeats the read, and reports the error.
+                    out.clear();
+                    log.read_disk(offset, 100_000, end, &mut out).await?;
+                    break;
+                };
+                out.insert(at, bytes);
             }
         }
         let bytes = out.iter().map(|piece| &piece[..]).collect::<Vec<_>>().concat();

@@ -11,7 +11,7 @@ use crate::api::authorizer::Authorizer;
 use crate::api::data::fetch_reads::{ReadParams, defer, read_cached, read_with_disk};
 use crate::api::data::list_offsets::READ_COMMITTED;
 use crate::fetch::allowance::Allowance;
-use crate::fetch::fetch_sessions::SessionRole;
+use crate::fetch::fetch_sessions::{FULL_SCAN_INTERVAL, SessionRole};
 use crate::fetch::parked_fetches::ParkedState;
 use crate::fetch::pending_requests::{OpenRequest, Stale, Token};
 use crate::fetch::shard_part::{Entry, ShardPart};
@@ -28,27 +28,26 @@ use crate::shard::shard::{Message, Shard};
 use auth::acl::Operation;
 use metadata::image::MetadataImage;
 use model::ErrorCode;
-use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use wire::fetch::{
-    AbortedTransaction, FetchHead, FetchRequest, FetchResult, put_empty_response, put_response,
-};
+use wire::fetch::{FetchHead, FetchRequest, FetchResult, put_empty_response, put_response};
 use wire::fetch_reference::ThroughBucket;
 use wire::{ApiKey, WireError, header};
 
-const MAX_WAIT_MS: i32 = 5 * 60 * 1000;
 /// The maximum wait of a fetch for which the memory budget of waiting fetches had no room. Such a
 /// fetch holds request memory that other requests need.
 const SHORT_WAIT_MS: i32 = 500;
+/// The most records in a response, which leaves room for the rest within the frame's 32-bit length.
+const RECORDS_BYTES_MAX: i32 = 7 << 28;
 const NO_ERROR: FetchHead<'_> = FetchHead { error: ErrorCode::None, session_id: 0, included: None };
 
 pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outcome, WireError> {
     let fetch = FetchRequest::read(request.body(), request.version)?;
+    let (version, received_at) = (request.version, clock::now());
+    let has_lingered = linger(shard, request, &fetch, received_at).await;
     let session = if fetch.replica_id >= 0 {
         let authorized =
             Authorizer::of(request, || shard.image()).cluster(Operation::ClusterAction);
@@ -72,17 +71,18 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
             return Ok(outcome);
         }
     };
-    let (version, received_at) = (request.version, clock::now());
     let offers_bucket =
         fetch.through_bucket != ThroughBucket::No && matches!(session, SessionRole::Replica(_));
     let upload_at =
         offers_bucket.then(|| bucket::leader::next_upload(shard, received_at)).flatten();
     loop {
         // An incremental fetch is expanded into a full request and served like one.
+        let mut serving = Serving { session, received_at, upload_at, has_lingered, watcher: None };
         let payload = match session {
             SessionRole::Sessionless | SessionRole::New => None,
             SessionRole::Consumer(id) => Some(shard.buffers.encode_head(|out| {
-                shard.fetches.sessions.put_full_request(out, version, id, &fetch);
+                let may_idle = shard.fetches.sessions.put_request(out, &fetch, &shard.image());
+                serving.watcher = may_idle.then_some(id);
             })),
             SessionRole::Replica(id) => Some(shard.buffers.encode_head(|out| {
                 shard.fetches.replica_sessions.put_request(
@@ -100,7 +100,7 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
             Some(full) => (full, FetchRequest::read(full.body(), version)?),
             None => (request, fetch),
         };
-        match serve(shard, request, &fetch, session, (received_at, upload_at)).await {
+        match serve(shard, request, &fetch, serving).await {
             Some(outcome) if offers_bucket => {
                 let may_upload = fetch.through_bucket == ThroughBucket::Allowed;
                 return Ok(
@@ -113,40 +113,49 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     }
 }
 
-/// Serves a Fetch request that lists its partitions explicitly. Returns `None` if a follower's
-/// fetch session has updates for partitions that the request omits, or if the upload that it has
-/// waited for is due, so that the caller must rebuild the request from the session.
+/// What a fetch keeps while its request is rebuilt from its session.
+#[derive(Clone, Copy)]
+struct Serving {
+    session: SessionRole,
+    received_at: Nanos,
+    upload_at: Option<Nanos>,
+    has_lingered: bool,
+    /// The consumer's session that idle partitions notify of their next change, if any.
+    watcher: Option<i32>,
+}
+
+/// Serves a Fetch request that lists its partitions explicitly. Returns `None` if its fetch session
+/// has updates for partitions that the request omits, or if the upload that it has waited for is
+/// due, so that the caller must rebuild the request from the session.
 async fn serve(
     shard: &Rc<Shard>,
     request: &Request,
     fetch: &FetchRequest<'_>,
-    session: SessionRole,
-    (received_at, upload_at): (Nanos, Option<Nanos>),
+    serving: Serving,
 ) -> Option<Outcome> {
+    let Serving { session, received_at, has_lingered, watcher, .. } = serving;
     let wait_ms = wait_ms(request, fetch);
     let deadline = received_at + Duration::from_millis(wait_ms);
-    let consumer = request.peer.filter(|_| may_linger(fetch));
-    let has_lingered = linger(shard, consumer, received_at, deadline).await;
     let (open, mut part) = (shard.requests.open(0), shard.buffers.take_part());
-    let (mut moved, mut woken_at) = (None, if has_lingered { clock::now() } else { received_at });
+    let is_later = has_lingered || watcher.is_some();
+    let (mut moved, mut woken_at) = (None, if is_later { clock::now() } else { received_at });
     let quotas = request.quotas.as_deref().filter(|_| fetch.replica_id < 0);
     let bytes_max = response_bytes_max(shard, fetch, quotas);
     let (mut stale, mut placement) = (Stale::ALL, shard.routes.version());
-    let sessions = &shard.fetches.replica_sessions;
     loop {
         let is_due = wait_ms == 0 || clock::now() >= deadline;
+        if moved.and(watcher).is_some() && !may_wait(shard, fetch, serving, open.token) {
+            shard.buffers.recycle_parts([part]);
+            return None;
+        }
         if stale != Stale::default() {
             let _route = shard.routes.enter(Traffic::Fetch, Scope::of_fetch(request)).await;
             if placement != shard.routes.version() {
                 (stale, placement) = (Stale::ALL, shard.routes.version());
             }
-            let params = ReadParams {
-                token: open.token,
-                bytes_max,
-                is_provisional: false,
-                wait: !is_due,
-                is_refresh: false,
-            };
+            let (token, wait, session) = (open.token, !is_due, watcher);
+            let (is_provisional, is_refresh) = (false, false);
+            let params = ReadParams { token, bytes_max, is_provisional, wait, is_refresh, session };
             gather(shard, request, fetch, &open, params, stale, &mut part).await;
         }
         if is_due || part.is_urgent() || part.read_bytes() as i64 >= i64::from(fetch.min_bytes) {
@@ -157,28 +166,28 @@ async fn serve(
             stale = Stale::ALL;
             continue;
         }
-        if matches!(session, SessionRole::Replica(id) if !sessions.may_wait(id, open.token)) {
+        if !may_wait(shard, fetch, serving, open.token) {
             shard.buffers.recycle_parts([part]);
             return None;
         }
-        let wake_up = timer::before(Some(deadline), open.until_moved()).await;
+        // A long wait must keep its session from being evicted.
+        let until = watcher.map_or(deadline, |_| deadline.min(clock::now() + FULL_SCAN_INTERVAL));
+        let wake_up = timer::before(Some(until), open.until_moved()).await;
         woken_at = clock::now();
-        let Some((at, now_stale)) = wake_up else { break };
-        (moved, stale) = (Some(at), now_stale);
+        if wake_up.is_none() && until == deadline {
+            break;
+        }
+        (moved, stale) = wake_up.map_or((moved, Stale::default()), |(at, stale)| (Some(at), stale));
         while let Some(other) = open.take_part() {
             shard.buffers.recycle_parts(part.put(other));
         }
     }
-    let outcome = (!bucket::leader::is_upload_due(fetch, upload_at)).then(|| {
+    let outcome = (!bucket::leader::is_upload_due(fetch, serving.upload_at)).then(|| {
         part.trim(bytes_max);
         if quotas.is_some_and(|quotas| !quotas.admit_fetch(part.records_bytes())) {
             return throttled(shard, request, session);
         }
-        leader_throttle::count(shard, fetch, &part);
-        if let Some(peer) = consumer {
-            let tail = || part.tail(fetch.isolation_level == READ_COMMITTED);
-            shard.fetches.lingers.on_response(peer, has_lingered, clock::now(), tail);
-        }
+        note_response(shard, request, fetch, serving.has_lingered, &part);
         let outcome = respond(shard, request, fetch, NO_ERROR, Some(session), &mut part);
         record_times(shard, moved, woken_at);
         outcome
@@ -187,8 +196,33 @@ async fn serve(
     outcome
 }
 
+/// Counts a response for the replication throttle and the fetch linger.
+fn note_response(
+    shard: &Shard,
+    request: &Request,
+    fetch: &FetchRequest<'_>,
+    has_lingered: bool,
+    part: &ShardPart,
+) {
+    leader_throttle::count(shard, fetch, part);
+    if let Some(peer) = request.peer.filter(|_| may_linger(fetch)) {
+        let tail = || part.tail(fetch.isolation_level == READ_COMMITTED);
+        let read = (has_lingered, fetch.partition_count);
+        shard.fetches.lingers.on_response(peer, read, clock::now(), tail);
+    }
+}
+
+/// Registers a fetch as waiting in its session. Returns false if the session has updates for
+/// partitions that the request omits.
+fn may_wait(shard: &Shard, fetch: &FetchRequest<'_>, serving: Serving, token: Token) -> bool {
+    match serving.session {
+        SessionRole::Replica(id) => shard.fetches.replica_sessions.may_wait(id, token),
+        _ => serving.watcher.is_none() || shard.fetches.sessions.may_wait(fetch, token),
+    }
+}
+
 fn wait_ms(request: &Request, fetch: &FetchRequest<'_>) -> u64 {
-    let wait_max_ms = if request.may_wait { MAX_WAIT_MS } else { SHORT_WAIT_MS };
+    let wait_max_ms = if request.may_wait { i32::MAX } else { SHORT_WAIT_MS };
     fetch.max_wait_ms.clamp(0, wait_max_ms) as u64
 }
 
@@ -205,7 +239,8 @@ fn response_bytes_max(
     fetch: &FetchRequest<'_>,
     quotas: Option<&ClientQuotas>,
 ) -> usize {
-    let bytes = fetch.max_bytes.min(shard.node.config.fetch.response_bytes_max);
+    let bytes =
+        fetch.max_bytes.min(shard.node.config.fetch.response_bytes_max).min(RECORDS_BYTES_MAX);
     usize::try_from(bytes)
         .unwrap_or(0)
         .min(quotas.map_or(usize::MAX, ClientQuotas::fetch_bytes_max))
@@ -234,16 +269,18 @@ fn may_linger(fetch: &FetchRequest<'_>) -> bool {
 /// its connection. Returns whether the fetch was delayed.
 async fn linger(
     shard: &Shard,
-    consumer: Option<SocketAddr>,
+    request: &Request,
+    fetch: &FetchRequest<'_>,
     received_at: Nanos,
-    deadline: Nanos,
 ) -> bool {
+    let consumer = request.peer.filter(|_| may_linger(fetch));
     let Some(until) = consumer.and_then(|peer| shard.fetches.lingers.until(peer, received_at))
     else {
         return false;
     };
     shard.request_counts().on_linger();
-    timer::sleep_until(until.min(deadline)).await;
+    timer::sleep_until(until.min(received_at + Duration::from_millis(wait_ms(request, fetch))))
+        .await;
     true
 }
 
@@ -334,8 +371,8 @@ impl Round<'_> {
         for to in (0..shard.mailbox.shards()).filter(|to| *to != shard.id()) {
             let Some(bytes_max) = allowance(part, to) else { continue };
             let mut empty = shard.buffers.take_part_to_send();
-            empty.allowance =
-                Some(Allowance { bytes_max, is_provisional: params.is_provisional, wait });
+            let ReadParams { is_provisional, session, .. } = params;
+            empty.allowance = Some(Allowance { bytes_max, is_provisional, wait, session });
             // A partition reports a new high watermark only to the first read.
             empty.respond_now = part.of(to).is_some_and(|first| first.respond_now);
             let (frame, image) = (request.clone(), image.clone());
@@ -365,12 +402,12 @@ pub(crate) fn read_owned(
     token: Token,
     mut part: Box<ShardPart>,
 ) {
-    let Allowance { bytes_max, is_provisional, wait } =
+    let Allowance { bytes_max, is_provisional, wait, session } =
         part.allowance.take().expect("the sender sets an allowance");
     shard.buffers.recycle_parts(part.others.drain(..));
     part.from = shard.id();
     shard.fetches.parked.unpark(token);
-    let params = ReadParams { token, bytes_max, is_provisional, wait, is_refresh: false };
+    let params = ReadParams { token, bytes_max, is_provisional, wait, is_refresh: false, session };
     let (all_cached, is_deferred, min_bytes) = {
         let _stopwatch = Stopwatch::start(request.quotas.as_deref());
         let fetch = FetchRequest::read(request.body(), request.version)
@@ -410,8 +447,8 @@ pub(crate) async fn refresh_parked_fetches(shard: Rc<Shard>) {
                 .expect("it was read before it was parked");
             let bytes_max = parked.bytes_max;
             let is_provisional = bytes_max < usize::try_from(fetch.max_bytes).unwrap_or(0);
-            let params =
-                ReadParams { token, bytes_max, is_provisional, wait: false, is_refresh: true };
+            let (wait, is_refresh, session) = (false, true, None);
+            let params = ReadParams { token, bytes_max, is_provisional, wait, is_refresh, session };
             read_cached(&shard, &parked.image, &fetch, params, &mut part)
         });
         let to = usize::from(token.shard);
@@ -426,30 +463,15 @@ pub(crate) async fn refresh_parked_fetches(shard: Rc<Shard>) {
     }
 }
 
-/// The results of a fetch from this shard and from the others.
-struct Parts<'a> {
-    own: (&'a [Entry], &'a [SharedBytes], &'a [AbortedTransaction]),
-    others: &'a [Box<ShardPart>],
-}
-
-impl<'a> Parts<'a> {
-    /// Returns one partition's result, with the records and aborted transactions of the shard that
-    /// read it. `number` selects that shard's results (0 for this shard), and `at` is an index in
-    /// them.
-    fn at(
-        &self,
-        (number, at): (u32, u32),
-    ) -> Option<(&'a Entry, &'a [SharedBytes], &'a [AbortedTransaction])> {
-        let (entries, pieces, aborted) = match number {
-            u32::MAX => return None,
-            0 => self.own,
-            other => {
-                let part = &self.others[other as usize - 1];
-                (&*part.entries, &*part.pieces, &*part.aborted)
-            }
-        };
-        Some((&entries[at as usize], pieces, aborted))
-    }
+/// Returns one partition's result, with the results of the shard that read it. `number` selects those
+/// (0 for this shard), and `at` is an index in them.
+fn result_at(part: &ShardPart, (number, at): (u32, u32)) -> Option<(&Entry, &ShardPart)> {
+    let part = match number {
+        u32::MAX => return None,
+        0 => part,
+        other => &part.others[other as usize - 1],
+    };
+    Some((&part.entries[at as usize], part))
 }
 
 /// Fills `part.order`, which says for each requested partition which shard's results hold it, and
@@ -500,16 +522,15 @@ fn respond(
 ) -> Outcome {
     let partitions = if head.error == ErrorCode::None { fetch.partition_count } else { 0 };
     put_in_order(part, partitions);
-    let ShardPart { entries, others, order, cuts, aborted, .. } = part;
-    let order = &*order;
-    let parts = Parts { own: (entries, &part.pieces, aborted), others };
+    let (mut cuts, mut shared_bytes) = (std::mem::take(&mut part.cuts), 0);
+    let (parts, order) = (&*part, &part.order);
     let unknown = FetchResult::refused(ErrorCode::UnknownTopicOrPartition);
-    let results =
-        order.iter().map(|place| parts.at(*place).map_or(unknown, |(entry, ..)| entry.result));
+    let results = order
+        .iter()
+        .map(|place| result_at(parts, *place).map_or(unknown, |(entry, _)| entry.result));
     let aborted = |index: usize| {
-        let found = parts.at(order[index]);
-        found.map_or(&[][..], |(entry, _, aborted)| {
-            &aborted[entry.aborted.0 as usize..entry.aborted.1 as usize]
+        result_at(parts, order[index]).map_or(&[][..], |(entry, of)| {
+            &of.aborted[entry.aborted.0 as usize..entry.aborted.1 as usize]
         })
     };
     let records_bytes: usize = results.clone().map(|result| result.records_bytes).sum();
@@ -527,19 +548,19 @@ fn respond(
         let mut from = 0;
         let reported = order.iter().enumerate().filter(|(index, _)| is_included(*index));
         for ((_, place), cut) in reported.zip(cuts.iter()) {
-            let Some((entry, records, _)) = parts.at(*place) else { continue };
+            let Some((entry, of)) = result_at(parts, *place) else { continue };
             if entry.result.records_bytes > 0 {
                 pieces.push(encoded.slice(from..*cut));
                 from = *cut;
-                let (first, last) = (entry.pieces.0 as usize, entry.pieces.1 as usize);
-                pieces.extend_from_slice(&records[first..last]);
-                files.extend(entry.file.iter().map(|file| (pieces.len(), file.range.clone())));
+                of.append_records(entry, &mut pieces, &mut files);
+                shared_bytes += if entry.is_shared { entry.result.records_bytes } else { 0 };
             }
         }
         pieces.push(encoded.slice(from..encoded.len()));
     };
     in_session(shard, (request, fetch), session, head, results.clone(), &mut write);
-    Outcome::of(pieces, files)
+    part.cuts = cuts;
+    Outcome::Records { pieces, files, shared_bytes }
 }
 
 /// Updates the fetch session with the results, and calls `write` once with the response's top-level
@@ -561,11 +582,10 @@ fn in_session(
                 SessionRole::Replica(_) => {
                     shard.fetches.replica_sessions.filter_response(id, results.clone(), reported)
                 }
-                _ => shard.fetches.sessions.filter_response(id, results.clone(), reported),
+                _ => shard.fetches.sessions.filter_response(fetch, results.clone(), reported),
             };
             if !has_session {
-                // The session was evicted meanwhile. The response lists all partitions, and the
-                // client starts a new session.
+                // The session was evicted meanwhile, so the client starts a new one.
                 write(head);
             }
         }

@@ -9,7 +9,7 @@ use crate::fetch::shard_part::ShardPart;
 use crate::network::fetch_memory::Fetcher;
 use crate::network::request::Request;
 use crate::observe::partition_log::with_remedy;
-use crate::partitions::hosted_partition::{IdleFollower, Role};
+use crate::partitions::hosted_partition::{IdleSession, Role};
 use crate::remote_storage::reads;
 use crate::replication::leader_throttle;
 use crate::replication::replica_selector;
@@ -19,8 +19,10 @@ use config::logging::event;
 use model::ErrorCode::NotLeaderOrFollower;
 use model::{BrokerId, ErrorCode, Offset, TopicPartition};
 use runtime::buffer::SharedBytes;
+use runtime::clock::{self, Nanos};
 use std::hint::black_box;
 use std::rc::Rc;
+use std::time::Duration;
 use storage::{Delivery, FetchBounds, FetchRead};
 use wire::fetch::{EpochEnd, FetchPartition, FetchRequest, FetchResult};
 use wire::fetch_reference::ThroughBucket;
@@ -30,6 +32,12 @@ const EXTRA_BUFFER_BYTES: usize = 1024 * 1024;
 
 /// The number of partitions that one fetch reads from disk in parallel on a shard.
 const READS_AT_A_TIME: usize = 12;
+
+/// No read from disk starts once less than this fraction of the response size is left.
+const LEFT_DIVISOR: usize = 32;
+
+/// A fetch that has records reads no more after this time, so that it stays within its client's timeout.
+const DISK_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The number of partitions that a wide fetch prefetches at a time.
 const PREFETCHED: usize = 32;
@@ -47,12 +55,24 @@ pub(super) struct ReadParams {
     pub(super) wait: bool,
     /// Whether this read repeats the read of a waiting fetch because its partitions have advanced.
     pub(super) is_refresh: bool,
+    /// The consumer's session that idle partitions notify of their next change, if any.
+    pub(super) session: Option<i32>,
 }
 
 impl ReadParams {
     /// The bytes of records that the read may hold in memory now.
     fn memory_max(self, shard: &Shard, fetch: &FetchRequest<'_>) -> usize {
         self.bytes_max.min(shard.node.fetch_memory.available(Fetcher::of(fetch)))
+    }
+}
+
+/// Counts the memory of a finished read, which had `memory_max`, and reports what it has lacked.
+fn hold_memory(shard: &Shard, fetch: &FetchRequest<'_>, memory_max: usize, part: &mut ShardPart) {
+    let (memory, held) = (&shard.node.fetch_memory, part.memory_bytes());
+    part.hold(memory, Fetcher::of(fetch), held);
+    if part.lacking_bytes > 0 {
+        let wanted = (held + part.lacking_bytes).min(fetch.max_bytes.max(0) as usize);
+        memory.on_shrunk(memory_max, wanted, clock::now());
     }
 }
 
@@ -116,7 +136,7 @@ pub(super) fn read_cached(
             }
         }
     }
-    part.hold(&shard.node.fetch_memory, Fetcher::of(fetch), part.bytes);
+    hold_memory(shard, fetch, memory_max, part);
     true
 }
 
@@ -183,6 +203,10 @@ fn start_read<'a>(
     let mut offset = Offset(requested.fetch_offset);
     if offset >= below {
         // Most partitions of a wide fetch have nothing new.
+        if let Some(session_id) = params.session {
+            hosted
+                .watch(shard, IdleSession { broker: None, shard: params.token.shard, session_id });
+        }
         part.push(index as u32, result, part.pieces.len());
         wait_unless_enough(&hosted, part, fetch, params);
         return Started::Finished;
@@ -198,10 +222,18 @@ fn start_read<'a>(
     };
     let bytes_max = limit(params.bytes_max, part.bytes);
     let memory_bytes_max = bytes_max.min(limit(memory_max, part.memory_bytes()));
-    let bounds = FetchBounds { below, bytes_max: bytes_max.unwrap_or(0), memory_bytes_max };
-    let (index, found) = (index as u32, FetchRead { file: None, end: offset });
-    let mut read =
-        PartitionRead { index, hosted, result, offset, bounds, pieces: Vec::new(), found };
+    let bounds = FetchBounds {
+        below,
+        bytes_max: bytes_max.unwrap_or(0),
+        memory_bytes_max,
+        is_first: part.bytes == 0,
+        is_background: fetch.replica_id < 0
+            || offset.0 < result.high_watermark && fetch.through_bucket == ThroughBucket::No,
+        until: Nanos(u64::MAX),
+    };
+    let (index, found) = (index as u32, FetchRead { files: Vec::new(), end: offset });
+    let (pieces, cached_max) = (Vec::new(), None);
+    let read = PartitionRead { index, hosted, result, offset, bounds, pieces, found, cached_max };
     if read.hosted.is_remote(offset) {
         if params.is_provisional {
             return Started::Deferred;
@@ -212,18 +244,8 @@ fn start_read<'a>(
     if bytes_max.is_none() {
         return Started::Cached(read, 0);
     }
-    let log = &read.hosted.log;
-    match memory_bytes_max.and_then(|max| log.read_tail(offset, max, below, &mut part.pieces)) {
-        Some(cached) => {
-            read.found.end = cached.end;
-            Started::Cached(read, cached.bytes)
-        }
-        // Without memory, only a response that has ranges of files already looks for more.
-        None if memory_bytes_max.is_none() && part.memory_bytes() == part.bytes => {
-            Started::Cached(read, 0)
-        }
-        None => Started::NeedsDisk(read),
-    }
+    let is_full = params.bytes_max.saturating_sub(part.bytes) < params.bytes_max / LEFT_DIVISOR;
+    read.try_tail_cache(fetch, is_full, part)
 }
 
 /// Whether a fetch is from a client. Followers and repairs need the batches as they are stored.
@@ -241,11 +263,39 @@ struct PartitionRead {
     /// The records, if they came from disk.
     pieces: Vec<SharedBytes>,
     found: FetchRead,
+    /// The limit of the read, if the records came from the tail cache.
+    cached_max: Option<usize>,
 }
 
 impl PartitionRead {
-    fn memory_bytes_max(&self) -> usize {
-        self.bounds.memory_bytes_max.unwrap_or(0)
+    /// Appends the records to `part.pieces` if the tail cache has them. `is_full` says that the
+    /// response has no room worth a read from disk.
+    fn try_tail_cache(
+        mut self,
+        fetch: &FetchRequest<'_>,
+        is_full: bool,
+        part: &mut ShardPart,
+    ) -> Started {
+        let (log, FetchBounds { below, bytes_max, memory_bytes_max, .. }) =
+            (&self.hosted.log, self.bounds);
+        // References to the tail cache need no memory, unless they may have to become copies.
+        let may_copy = || {
+            is_client(fetch) && log.may_have_empty_batch(self.offset)
+                || log.home().cache_is_over_budget()
+        };
+        let is_limited = memory_bytes_max != Some(bytes_max) && may_copy();
+        let max = if is_limited { memory_bytes_max } else { Some(bytes_max) };
+        match max.and_then(|max| log.read_tail(self.offset, max, below, &mut part.pieces)) {
+            Some(cached) => {
+                (self.found.end, self.cached_max) = (cached.end, max);
+                Started::Cached(self, cached.bytes)
+            }
+            // Without memory, only a response that has ranges of files already looks for more.
+            None if is_full || memory_bytes_max.is_none() && part.memory_bytes() == part.bytes => {
+                Started::Cached(self, 0)
+            }
+            None => Started::NeedsDisk(self),
+        }
     }
 
     async fn read_disk(&mut self, delivery: Delivery) {
@@ -276,30 +326,35 @@ impl PartitionRead {
             // An eviction during the read has dropped the aborted transactions of these records.
             // The response goes out at once, and the next fetch reads from the bucket.
             part.pieces.truncate(first_piece);
-            self.found.file = None;
+            self.found.files.clear();
             part.respond_now = true;
         }
-        if part.pieces.len() > first_piece {
+        // Ranges of files have only whole batches with records, and so have the buffers before them.
+        let last = first_piece + self.found.files.last().map_or(0, |(before, _)| *before);
+        let mut is_shared = self.cached_max.is_some();
+        if part.pieces.len() > last {
             if is_client(fetch) && self.hosted.log.may_have_empty_batch(self.offset) {
                 let producers = self.hosted.producers.borrow();
-                empty_batches::omit(&mut part.pieces, first_piece, &producers, fetch.version);
+                is_shared &=
+                    !empty_batches::omit(&mut part.pieces, last, &producers, fetch.version);
             }
-            let mut is_whole = part.keep_within(first_piece, self.memory_bytes_max());
+            let mut is_whole = self.cached_max.is_none_or(|max| part.keep_within(first_piece, max));
             if fetch.replica_id >= 0 {
-                part.drop_partial_batch(first_piece, self.memory_bytes_max());
-                is_whole &= part.shorten_gap(first_piece, self.offset);
+                part.drop_partial_batch(last, self.cached_max.unwrap_or(0));
+                is_whole &= !self.found.files.is_empty() || part.shorten_gap(last, self.offset);
             }
             if !is_whole {
                 self.found.end = self.offset;
             }
-            part.unpin_slabs(&self.hosted.log, first_piece);
+            is_shared = is_shared && !part.unpin_slabs(&self.hosted.log, first_piece);
         }
-        if self.add_result(part, fetch, params, first_piece)
-            && fetch.isolation_level == READ_COMMITTED
-        {
-            let all =
-                (self.found.end >= self.bounds.below).then_some((self.offset, self.found.end));
-            part.collect_aborted(&self.hosted.producers.borrow(), all);
+        let has_records = self.add_result(part, fetch, params, first_piece);
+        if is_shared {
+            part.mark_shared();
+        }
+        if has_records && fetch.isolation_level == READ_COMMITTED {
+            let (producers, end) = (self.hosted.producers.borrow(), self.found.end);
+            part.collect_aborted(&producers, (self.offset, end), end >= self.bounds.below);
         }
     }
 
@@ -315,9 +370,12 @@ impl PartitionRead {
         let (first_piece, mut aborted) = (part.pieces.len(), Vec::new());
         if let Some(bytes_max) = self.bounds.memory_bytes_max {
             let offsets = (self.offset, self.bounds.below);
-            match reads::read_cached(shard, self.hosted.id, offsets, bytes_max, &mut part.pieces) {
-                Ok(found) => aborted = found,
-                Err(error) => self.result = FetchResult::refused(error),
+            if !(params.wait && reads::awaits_more(shard, &self.hosted, offsets, bytes_max)) {
+                let id = self.hosted.id;
+                match reads::read_cached(shard, id, offsets, bytes_max, &mut part.pieces) {
+                    Ok(found) => aborted = found,
+                    Err(error) => self.result = FetchResult::refused(error),
+                }
             }
             if is_client(fetch) {
                 let producers = self.hosted.producers.borrow();
@@ -346,10 +404,16 @@ impl PartitionRead {
         params: ReadParams,
         first_piece: usize,
     ) -> bool {
-        let has_records = part.pieces.len() > first_piece || self.found.file.is_some();
+        let (has_files, before) = (!self.found.files.is_empty(), part.bytes);
+        let has_records = part.pieces.len() > first_piece || has_files;
         part.push(self.index, self.result, first_piece);
-        if let Some(file) = self.found.file.take() {
-            part.add_file(file);
+        let FetchBounds { below, bytes_max, memory_bytes_max, .. } = self.bounds;
+        if has_files {
+            part.add_files(self.found.files.drain(..));
+        } else if self.found.end < below
+            && self.cached_max.or(memory_bytes_max).unwrap_or(0) < bytes_max
+        {
+            part.lacking_bytes += bytes_max.saturating_sub(part.bytes - before);
         }
         // An empty response still waits, for example for a download, or its client would spin.
         part.respond_now |= self.found.end < self.bounds.below && part.bytes > 0;
@@ -385,9 +449,9 @@ pub(super) async fn read_with_disk(
 ) {
     let is_encrypted = shard.node.listeners[usize::from(request.listener)].protocol.has_tls();
     let fetcher = Fetcher::of(fetch);
-    let delivery = if is_encrypted || fetch.through_bucket != ThroughBucket::No {
+    let delivery = if fetch.through_bucket != ThroughBucket::No {
         Delivery::InMemory
-    } else if shard.node.config.fetch.checks_crcs || fetcher == Fetcher::Follower {
+    } else if shard.node.config.fetch.checks_crcs || is_encrypted || fetcher == Fetcher::Follower {
         Delivery::ZeroCopy
     } else {
         Delivery::ZeroCopyUnverified
@@ -398,7 +462,7 @@ pub(super) async fn read_with_disk(
     part.hold(memory, fetcher, memory_max.min(demand(shard, image, fetch)));
     // Even a few records pin the whole buffer that was read to find them.
     let mut buffer_budget = 2 * memory_max + EXTRA_BUFFER_BYTES;
-    let mut queued: Vec<PartitionRead> = Vec::new();
+    let (mut queued, until) = (Vec::<PartitionRead>::new(), clock::now() + DISK_TIME_MAX);
     let mut router = image.router();
     for (index, requested) in fetch.partitions().enumerate() {
         let wanted = usize::try_from(requested.partition_max_bytes).unwrap_or(0);
@@ -414,14 +478,19 @@ pub(super) async fn read_with_disk(
         match start_read(shard, &mut router, (fetch, &requested, index), (params, memory_max), part)
         {
             Started::Finished | Started::Deferred => {}
-            Started::NeedsDisk(read) if buffer_budget > 0 => queued.push(read),
+            Started::NeedsDisk(mut read)
+                if buffer_budget > 0 && (part.bytes == 0 || clock::now() < until) =>
+            {
+                read.bounds.until = until;
+                queued.push(read);
+            }
             Started::NeedsDisk(read) | Started::Cached(read, _) => {
                 read.finish(part, fetch, params, first_piece);
             }
         }
     }
     read_queued(&mut queued, (fetch, delivery), params, part, &mut buffer_budget).await;
-    part.hold(memory, fetcher, part.memory_bytes());
+    hold_memory(shard, fetch, memory_max, part);
 }
 
 /// Reads the queued partitions in parallel, and subtracts their memory from `buffer_budget`.
@@ -596,7 +665,7 @@ fn check_replica_fetch(
     Ok(None)
 }
 
-fn idle_follower(fetch: &FetchRequest<'_>, params: ReadParams) -> IdleFollower {
-    let (broker, session_id) = (BrokerId(fetch.replica_id), fetch.session_id);
-    IdleFollower { broker, shard: params.token.shard, session_id }
+fn idle_follower(fetch: &FetchRequest<'_>, params: ReadParams) -> IdleSession {
+    let (broker, session_id) = (Some(BrokerId(fetch.replica_id)), fetch.session_id);
+    IdleSession { broker, shard: params.token.shard, session_id }
 }

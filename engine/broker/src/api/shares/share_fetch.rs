@@ -114,6 +114,9 @@ async fn fetch(
         ask.take = (!ends && !is_renew_only && !is_throttled).then_some(take);
         let version = shard.routes.version();
         let mut given = shares.serve(ask).await;
+        if granted.bytes() < allowed && given.iter().any(|one| !one.records.is_empty()) {
+            shard.node.fetch_memory.on_shrunk(granted.bytes(), 2 * granted.bytes(), clock::now());
+        }
         drop(granted);
         given.retain(SharePartitionResult::has_content);
         given.append(&mut named.rejected);

@@ -72,8 +72,8 @@ pub(crate) async fn deliver(
     shard.node.remote.transit.offered_bytes.fetch_add(bytes as u64, Relaxed);
     // The second bound keeps responses without records out of the bucket.
     let is_worthwhile = (limits.download_bytes_min().max(128)..=FRAME_BYTES_MAX).contains(&bytes);
-    let Outcome::Respond(frame) = &outcome else { return outcome };
-    if !may_upload || !is_worthwhile {
+    let Outcome::Records { pieces: frame, files, .. } = &outcome else { return outcome };
+    if !may_upload || !is_worthwhile || !files.is_empty() {
         return outcome;
     }
     let held = shard.node.fetch_memory.hold();
