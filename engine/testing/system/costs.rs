@@ -4,6 +4,7 @@
 //! The broker runs in this process. The counters sit below all handlers, in the I/O back end, the
 //! chunks, the allocator and the batch parser, so a new scan is counted without further work.
 
+use crate::common::backlog::{self, Tls};
 use crate::common::sharer::{ShareConsumer, set_group_config};
 use crate::common::transactional::Transactional;
 use crate::common::{Client, body, temporary};
@@ -264,6 +265,111 @@ fn same_response_costs_no_more_with_ten_times_the_backlog() {
         }
     }
     assert!(grown.is_empty(), "{grown:#?}");
+}
+
+/// The fetches in which `batches` of `bytes` in each partition arrive, by the rules of KIP-74.
+fn fewest_fetches(partitions: i32, batches: usize, bytes: usize, limits: (i32, i32)) -> usize {
+    let (mut left, mut fetches) = (vec![batches; partitions as usize], 0);
+    while left.iter().any(|count| *count > 0) {
+        let mut used = 0;
+        for count in &mut left {
+            let room = (limits.0 as usize).saturating_sub(used).min(limits.1 as usize);
+            let taken = (room / bytes).max(usize::from(used == 0)).min(*count);
+            (*count, used) = (*count - taken, used + taken * bytes);
+        }
+        fetches += 1;
+    }
+    fetches
+}
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn backlog_takes_the_fewest_fetches_and_is_read_once_at_any_batch_and_fetch_size() {
+    let (_exclusive, dir, keys) = (exclusive(), temporary(), temporary());
+    let (tls, tls_address) = (Tls::new(keys.path()), testkit::free_address());
+    let listeners = format!("PLAINTEXT://127.0.0.1:0,SSL://{tls_address}");
+    let start = |direct: &str| {
+        let own = [
+            ("listeners", &*listeners),
+            ("ssl.keystore.type", "PEM"),
+            ("ssl.keystore.location", &tls.keystore),
+            ("weir.scrub.interval.ms", "0"),
+            ("weir.direct.io", direct),
+        ];
+        InProcessBroker::start(dir.path(), &[&SETTINGS[..], &own].concat())
+    };
+    let (broker, mut topics) = (start("true"), Vec::new());
+    let client = &mut Client::connect(&broker.address);
+    for value_bytes in [3_000, 16_000, 100_000, 600_000, 2_000_000] {
+        for partitions in [1, 6] {
+            let (name, mut bytes) = (format!("t-{value_bytes}-{partitions}"), 0);
+            let batches = (12_000_000 / value_bytes / partitions as usize).max(2);
+            backlog::create(client, &name, partitions, "");
+            for (partition, key) in (0..partitions).flat_map(|p| (0..batches).map(move |k| (p, k)))
+            {
+                bytes = backlog::write(client, (&name, partition), key, value_bytes);
+            }
+            topics.push((name, partitions, batches, bytes));
+        }
+    }
+    drop(broker);
+    let mut wrong = Vec::new();
+    for path in ["zero-copy", "TLS", "copy"] {
+        let broker = start(if path == "copy" { "false" } else { "true" });
+        let mut plain = Client::connect(&broker.address).stream;
+        let mut encrypted = tls.connect(&tls_address);
+        for (name, partitions, batches, bytes) in &topics {
+            for limits in [(50 << 20, 90_000), (50 << 20, 1 << 20), (5 << 20, 10 << 20)] {
+                let (topic, before) = ((&**name, *partitions, *batches as i64), read_bytes());
+                let responses = match path {
+                    "TLS" => backlog::read_all(&mut encrypted, topic, limits),
+                    _ => backlog::read_all(&mut plain, topic, limits),
+                };
+                let (read, returned) = (read_bytes() - before, responses.iter().sum::<usize>());
+                let (fetches, fewest) =
+                    (responses.len(), fewest_fetches(*partitions, *batches, *bytes, limits));
+                assert_eq!(returned, *partitions as usize * batches * bytes);
+                if fetches < fewest
+                    || fetches * 10 > fewest * 11 + 9
+                    || read * 10 > returned as u64 * 11
+                {
+                    wrong.push(format!(
+                        "{path}, {name}, {limits:?}: {fetches} fetches for {fewest}, {read} bytes for {returned}"
+                    ));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn compacted_backlog_takes_few_fetches_and_is_read_once() {
+    let (_exclusive, dir) = (exclusive(), temporary());
+    let own = [("log.cleaner.backoff.ms", "50"), ("weir.tail.cache.bytes", "1048576")];
+    let broker = InProcessBroker::start(dir.path(), &[&SETTINGS[..], &own].concat());
+    let client = &mut Client::connect(&broker.address);
+    for value_bytes in [16_000, 600_000] {
+        let (name, batches) = (format!("t-{value_bytes}"), 12_000_000 / value_bytes);
+        backlog::create(client, &name, 1, "cleanup.policy=compact segment.bytes=16000000");
+        // Every second batch is removed, and the last one starts a new segment.
+        (0..batches).for_each(|at| _ = backlog::write(client, (&name, 0), at / 2, value_bytes));
+        backlog::write(client, (&name, 0), batches, 5_000_000);
+        let topic = (&*name, 1, batches as i64);
+        testkit::eventually("the log is compacted", || {
+            backlog::read_all(&mut client.stream, topic, (50 << 20, 10 << 20)) < vec![7_000_000]
+        });
+        for (limit, fewest) in [(10 << 20, 1), (2 << 20, 4)] {
+            let before = read_bytes();
+            let responses = backlog::read_all(&mut client.stream, topic, (50 << 20, limit));
+            let (read, returned) = (read_bytes() - before, responses.iter().sum::<usize>() as u64);
+            assert!(
+                responses.len() <= fewest && read * 10 <= returned * 11,
+                "{read} {responses:?}"
+            );
+        }
+    }
 }
 
 /// The fsyncs are for the added partition, the record, the outcome and the marker. An offset commit

@@ -63,7 +63,11 @@ fn on_one_node(libs: &Path, seed: u64, runs: u64, only: &str, acls: bool) -> Don
         if acls {
             variables.push(format!("WEIR_KAFKA_SOME={some}"));
         }
-        run_test("differential::responses_match", &variables)
+        run_test("differential::responses_match", &variables)?;
+        match !acls && ["", "Fetch"].contains(&only) {
+            true => run_test("differential::fetch_sizes", &variables),
+            false => Ok(()),
+        }
     })
 }
 

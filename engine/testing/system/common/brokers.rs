@@ -20,7 +20,10 @@ pub(crate) fn small_broker(args: &[&str]) -> Broker {
 }
 
 fn with_small_cache<'a>(args: &[&'a str]) -> Vec<&'a str> {
-    let mut all = [args, &["--weir.tail.cache.bytes", "4194304"]].concat();
+    let mut all = args.to_vec();
+    if !args.iter().any(|arg| arg.starts_with("--weir.tail.cache.bytes")) {
+        all.extend(["--weir.tail.cache.bytes", "4194304"]);
+    }
     // If a test sets the shard count, keep all shards active, even under its light load.
     if args.contains(&"--weir.shards") && !args.contains(&"--weir.shards.active.min") {
         all.extend(["--weir.shards.active.min", "256"]);

@@ -2,6 +2,7 @@
 //! broker settings, and temporary file systems.
 #![allow(dead_code, clippy::disallowed_methods)]
 
+pub(crate) mod backlog;
 mod brokers;
 pub(crate) mod sharer;
 pub(crate) mod transactional;

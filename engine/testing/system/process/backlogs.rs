@@ -1,9 +1,9 @@
 //! Consumers that lag: they never wait for `fetch.min.bytes`, get no corrupt records, and hold
 //! resources only for a bounded time if they stop reading.
 
-use crate::common::{BrokerExt, Client, batch, body, start_broker};
+use crate::common::{BrokerExt, Client, backlog, batch, body, start_broker};
 use crate::produce_consume::text;
-use crate::tiered_broker::files;
+use crate::tiered_broker::{EARLIEST_LOCAL, TieredBroker, directory_store, files};
 use model::{ErrorCode, RecordBatch, TopicId};
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
@@ -176,9 +176,54 @@ fn stalled_consumers_lose_the_memory_that_others_need() {
     empty_tail_cache(&mut broker);
     let healthy = || fetch(&mut broker.client(), LIMITS, &mut [0; 16]).unwrap().0;
     let alone = healthy();
-    let _stalled = Vec::from_iter((0..8).map(|_| stalled(&broker, 16)));
-    broker.wait_for_log(&["did not read its response"]);
+    let closed = || broker.log().matches("did not read its response").count();
+    let mut consumers = Vec::from_iter((0..8).map(|_| stalled(&broker, 16)));
+    std::thread::sleep(Duration::from_secs(8));
+    assert_eq!(closed(), 0, "no other client fetches");
     eventually("fetches have their full size", || healthy() == alone);
+    let served = consumers.iter_mut().filter_map(Client::receive).count();
+    assert!(closed() > 0 && (5..8).contains(&served), "{served} of 8 got their response");
+}
+
+#[test]
+fn stalled_consumers_of_the_tail_cache_do_not_shrink_other_fetches() {
+    let args = "--weir.tail.cache.bytes=33554432 --weir.queued.max.answer.bytes=8388608";
+    let broker = filled(&format!("--weir.shards 1 {args}"), 16, 8, 100_000);
+    let healthy = || fetch(&mut broker.client(), LIMITS, &mut [0; 16]).unwrap().0;
+    let _stalled = Vec::from_iter((0..8).map(|_| stalled(&broker, 16)));
+    assert!(healthy() > 12 * MIB);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn stalled_consumer_loses_its_connection_only_if_it_pins_most_of_the_tail_cache() {
+    for (partitions, is_closed) in [(12, false), (28, true)] {
+        let broker =
+            filled("--weir.shards 1 --weir.tail.cache.bytes=33554432", partitions, 10, 100_000);
+        let mut consumer = stalled(&broker, partitions as usize);
+        let (mut producer, records) = (broker.client(), batch(1, 500_000));
+        (0..100).for_each(|_| assert_eq!(producer.produce("t", -1, &records).unwrap().0, 0));
+        match is_closed {
+            true => broker.wait_for_log(&["did not read its response"]),
+            false => std::thread::sleep(Duration::from_secs(8)),
+        }
+        assert_eq!(consumer.receive().is_none(), is_closed);
+    }
+}
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn large_fetch_from_the_bucket_gets_its_size() {
+    let store = |dir: &std::path::Path| {
+        format!("{} weir.remote.object.bytes=8388608", directory_store(dir))
+    };
+    let mut broker = TieredBroker::start(store);
+    let settings = "remote.storage.enable=true segment.bytes=8388608 local.retention.bytes=1";
+    backlog::create(&mut broker.client, "t", 1, settings);
+    (0..500).for_each(|key| _ = backlog::write(&mut broker.client, ("t", 0), key, 100_000));
+    eventually("the eviction", || broker.offset(EARLIEST_LOCAL) >= 400);
+    let sizes = backlog::read_all(&mut broker.client.stream, ("t", 1, 300), (50 << 20, 10 << 20));
+    assert!(sizes.iter().filter(|bytes| **bytes > 0).count() <= 4, "{sizes:?}");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use testkit::{Broker, HANG_TIMEOUT};
 use wire::ApiKey;
-use wire::fetch::{FetchLimits, FetchPosition, put_request, read_response};
+use wire::fetch::{self, FetchLimits, FetchPartition, FetchPosition, put_request, read_response};
 
 const PARTITIONS: i32 = 6;
 /// The `max_wait_ms` of the test's Fetch requests. It is much longer than a fetch that completes
@@ -195,5 +195,61 @@ fn lagging_partitions_get_the_requested_bytes_at_any_number_of_shards() {
             let total: usize = bytes.iter().sum();
             assert!((1_400_000..=1_500_000).contains(&total), "{shards} shards: {bytes:?}");
         }
+    }
+}
+
+#[test]
+fn large_session_gets_each_record_of_an_idle_partition_without_waiting_for_its_timeout() {
+    const PARTITIONS: usize = 100;
+    let broker = start_broker(&["--weir.shards", "3", "--weir.shards.active.min", "3"]);
+    let (mut producer, mut consumer, mut random) =
+        (broker.client(), broker.client(), Random::new(1));
+    producer.create("t", PARTITIONS as i32);
+    let (mut offsets, mut session, mut listed) =
+        ([0; PARTITIONS], (0, 0), Vec::from_iter(0..PARTITIONS));
+    for round in 0..300 {
+        // A fetch that misses a record would outlast the client's timeout.
+        let max_wait_ms = if round % 3 == 0 { 0 } else { i32::MAX };
+        let limits = FetchLimits {
+            max_wait_ms,
+            min_bytes: 1,
+            max_bytes: 1 << 20,
+            partition_max_bytes: 1 << 16,
+            read_committed: false,
+        };
+        let (session_id, session_epoch) = session;
+        let role = fetch::Replica {
+            id: -1,
+            epoch: -1,
+            session_id,
+            session_epoch,
+            forgotten: &[],
+            offers_download: false,
+        };
+        let changed = listed.iter().map(|at| {
+            let position = FetchPosition { partition: *at as i32, offset: offsets[*at] };
+            FetchPartition::of_consumer(model::TopicRef::Name("t"), position, 1 << 16)
+        });
+        let frame = consumer.frame(ApiKey::Fetch, 12, |out| {
+            fetch::put_partitions_request(out, 12, limits, Some(role), changed);
+        });
+        let written = (max_wait_ms > 0).then(|| random.below(PARTITIONS as u64) as usize);
+        let mut write =
+            || written.inspect(|at| produce(&mut producer, 1, *at as i32, &batch(1, 9)));
+        match random.one_in(2) {
+            true => _ = (write(), consumer.send(&frame)),
+            false => _ = (consumer.send(&frame), write()),
+        }
+        let payload = consumer.receive().expect("the broker responds");
+        listed.clear();
+        read_response(body(&payload, ApiKey::Fetch, 12), 12, |fetched| {
+            listed.extend((!fetched.records.is_empty()).then_some(fetched.partition as usize));
+        })
+        .unwrap();
+        assert_eq!(listed, Vec::from_iter(written));
+        listed.iter().for_each(|at| offsets[*at] += 1);
+        session =
+            (fetch::read_session_id(body(&payload, ApiKey::Fetch, 12), 12).unwrap(), round + 1);
+        assert_ne!(session.0, 0);
     }
 }

@@ -11,6 +11,7 @@ mod cluster;
 mod comparison;
 mod examples;
 mod exceptions;
+mod fetch_sizes;
 mod group_requests;
 mod newer_groups;
 mod regressions;
