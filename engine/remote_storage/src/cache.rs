@@ -153,7 +153,9 @@ impl CachedChunk {
     fn may_give_way(&self, least: Progress, now: Nanos) -> bool {
         // A reader that waits for memory goes before a chunk that was only read ahead.
         let is_speculative = self.window > 1 && least == Progress::Started;
-        self.progress.get() >= least || is_speculative || now >= self.used_at.get() + UNREAD_GRACE
+        // A consumer of many partitions takes a while to reach each.
+        let grace = if least == Progress::Finished { IDLE_MAX / 3 } else { UNREAD_GRACE };
+        self.progress.get() >= least || is_speculative || now >= self.used_at.get() + grace
     }
 }
 
@@ -229,9 +231,15 @@ impl ChunkCache {
         })
     }
 
-    /// The most chunks of this size that one reader may have downloaded ahead.
+    /// The most chunks of this size that one reader may have downloaded ahead. The partitions that are
+    /// being read share half of the cache, or they would evict each other's unread chunks.
     pub fn window_max(&self, chunk_bytes: usize) -> usize {
-        self.memory.bytes_max / 4 / charge_for(chunk_bytes)
+        let (slots, mut last) = (self.slots.borrow(), None);
+        let is_finished = |chunk: &Rc<CachedChunk>| chunk.progress.get() == Progress::Finished;
+        let unfinished =
+            slots.iter().filter(|(_, slot)| !slot.chunk.as_ref().is_some_and(is_finished));
+        let partitions = unfinished.filter(|((id, _), _)| last.replace(*id) != Some(*id)).count();
+        self.memory.bytes_max / 2 / partitions.max(2) / charge_for(chunk_bytes)
     }
 
     /// The cached chunk that covers an offset.
@@ -349,5 +357,30 @@ impl ChunkCache {
         }
         self.footer_bytes.set(self.footer_bytes.get() + bytes);
         self.footers.borrow_mut().insert(key, footer);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::{PartitionIndex, TopicId};
+
+    #[test]
+    fn partitions_that_are_being_read_share_the_read_ahead_window() {
+        let cache = ChunkCache::new(CacheMemory::new(400 * CHARGE_MIN));
+        let windows = [1, 2, 20, 300].map(|partitions| {
+            for index in 0..partitions {
+                let id =
+                    TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(index) };
+                for end in [1, 2].map(Offset) {
+                    cache
+                        .slots
+                        .borrow_mut()
+                        .insert((id, end), Slot { base: end.plus(-1), chunk: None });
+                }
+            }
+            cache.window_max(1)
+        });
+        assert_eq!(windows, [100, 100, 10, 0]);
     }
 }
