@@ -12,7 +12,7 @@ use std::time::Duration;
 use wire::fetch::Fetched;
 
 /// A partition that has caught up stays with the main fetcher for at least this time. A busy one falls
-/// behind during the handover, and would otherwise never join the ISR.
+/// behind during the handover, and would otherwise be handed back and forth.
 const STAY_MIN: Duration = Duration::from_secs(2);
 
 impl ReplicaFetcher {

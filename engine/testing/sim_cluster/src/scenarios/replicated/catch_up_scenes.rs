@@ -105,15 +105,19 @@ fn far_follower_copies_faster_with_more_fetchers() {
 }
 
 #[test]
-fn busy_partition_joins_the_isr_although_it_falls_behind_during_each_handover() {
-    let mut run = with_backlog((10, 1000), &[("replica.fetch.max.bytes", "1")]);
-    let (batch, delay) = (batch_of(&[7; 1000], None), Duration::from_millis(2));
-    let (leader, follower) = (run.members[0].machine, run.members[1].machine);
-    run.world.set_link(leader, follower, Link { delay: (delay, delay), ..Link::default() });
-    copy_s(&mut run, async move |mut leaders| {
-        loop {
-            leaders.produce("backlog", 0, 1, &batch).await;
-            timer::sleep(Duration::from_millis(8)).await;
-        }
+fn busy_partition_joins_the_isr_after_one_handover_in_each_direction() {
+    let seconds = [5, 6, 7, 8].map(|interval_ms| {
+        let mut run = with_backlog((10, 1000), &[("replica.fetch.max.bytes", "1")]);
+        let (batch, delay) = (batch_of(&[7; 1000], None), Duration::from_millis(2));
+        let (leader, follower) = (run.members[0].machine, run.members[1].machine);
+        run.world.set_link(leader, follower, Link { delay: (delay, delay), ..Link::default() });
+        copy_s(&mut run, async move |mut leaders| {
+            loop {
+                leaders.produce("backlog", 0, 1, &batch).await;
+                timer::sleep(Duration::from_millis(interval_ms)).await;
+            }
+        })
     });
+    // Each further handover would add 0.1 s.
+    assert!(seconds.iter().all(|seconds| *seconds < 0.39), "{seconds:?}");
 }
