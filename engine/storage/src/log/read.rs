@@ -15,7 +15,6 @@ use runtime::page_cache::{CachedFile, page_bytes};
 use std::cmp::Ordering;
 use std::io;
 use std::ops::Range;
-use std::path::Path;
 use std::rc::Rc;
 
 /// How a read reaches the disk.
@@ -455,8 +454,9 @@ impl Log {
     }
 
     /// The content of a segment's index file, or an empty index if that is missing or corrupt.
-    async fn stored_index(&self, index: usize, path: &Path) -> SegmentIndex {
-        let stored = fs::read(path).await.ok();
+    async fn stored_index(&self, index: usize) -> SegmentIndex {
+        let path = self.state.borrow().segments[index].index_path(&self.dir());
+        let stored = fs::read(&path).await.ok();
         let end = self.state.borrow().written_end(index);
         let loaded = stored.and_then(|bytes| SegmentIndex::decode(&bytes, u64::from(end)));
         loaded.unwrap_or_else(SegmentIndex::new)
@@ -489,21 +489,19 @@ impl Log {
         shown: Offset,
         mut visit: impl FnMut(RecordBatch<'_>),
     ) -> Result<(), StorageError> {
-        let (path, index_path, base, gaps) = {
+        let (path, base, gaps) = {
             let state = self.state.borrow();
             let segment = &state.segments[index];
             if segment.index.is_some() {
                 return Ok(());
             }
-            let paths = (segment.log_path(&self.dir()), segment.index_path(&self.dir()));
-            (paths.0, paths.1, segment.base, segment.compacted.is_some())
+            (segment.log_path(&self.dir()), segment.base, segment.compacted.is_some())
         };
-        let mut loaded = self.stored_index(index, &index_path).await;
+        let mut loaded = self.stored_index(index).await;
         let mut from = loaded
             .last()
             .map_or((0, base), |e| (e.position, base.plus(i64::from(e.relative_offset))));
-        let first_shown =
-            loaded.entry_before(shown.0 - base.0).filter(|e| e.position < from.0).copied();
+        let first = loaded.entry_before(shown.0 - base.0).filter(|e| e.position < from.0).copied();
         if shown == Offset(i64::MAX) && loaded.last().is_some() {
             from = self.index_large_last_batch(index, from, &mut loaded).await.unwrap_or(from);
         }
@@ -519,7 +517,7 @@ impl Log {
             epoch: LeaderEpoch(i32::MIN),
             gaps,
         };
-        if let Some(entry) = first_shown {
+        if let Some(entry) = first {
             let known = plan((entry.position, base.plus(i64::from(entry.relative_offset))), from.0);
             walk(&path, &file, known, |batch, _| visit(batch)).await?;
         }
