@@ -68,6 +68,7 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("command-config", Run, &[External]),
     ("topic", Run, &[]),
     ("topics", Run, &[]),
+    ("split-topics", Run, &[]),
     ("partitions", Run, &[]),
     ("replication-factor", Run, &[]),
     ("topic-config", Run, &[]),

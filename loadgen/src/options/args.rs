@@ -67,6 +67,10 @@ pub(crate) struct Args {
     /// Number of topics. With more than one, their names end in -0, -1 and so on
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Cluster")]
     pub(crate) topics: u32,
+    /// Divide the producers and consumers among the topics, and give each topic its own consumer
+    /// groups. Otherwise every client uses all topics
+    #[arg(long, help_heading = "Cluster")]
+    pub(crate) split_topics: bool,
     /// Number of partitions of each new topic
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=100_000), help_heading = "Cluster")]
     pub(crate) partitions: i32,

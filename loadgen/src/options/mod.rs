@@ -15,3 +15,4 @@ pub(crate) mod pids;
 pub(crate) mod properties;
 pub(crate) mod scenario;
 pub(crate) mod stored_plan;
+pub(crate) mod topic_split;

@@ -182,11 +182,12 @@ pub(crate) fn workload(text: &str, path: &Path, searches: bool) -> Result<Transl
 }
 
 /// Translates a workload's numbers of topics, partitions, groups and clients. The OpenMessaging
-/// Benchmark counts clients per topic, whereas a client of loadgen uses all topics.
+/// Benchmark counts clients per topic, whereas loadgen's flags are totals.
 fn topics_and_clients(fields: &mut Fields, to: &mut Translation) -> Result<(), String> {
     let topics = fields.count("topics")?;
     if let Some(topics) = topics {
         to.set("topics", topics);
+        to.flags.extend((topics > 1).then(|| "--split-topics".to_owned()));
     }
     if let Some(partitions) = fields.count("partitionsPerTopic")? {
         to.set("partitions", partitions);
@@ -387,6 +388,7 @@ mod tests {
                     keyDistributor: KEY_ROUND_ROBIN\nconsumerBacklogSizeGB: 2\n";
         let found = read(text).unwrap();
         for flag in [
+            "--split-topics",
             "--consumers=20",
             "--producers=20",
             "--groups=2",

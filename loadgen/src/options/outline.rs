@@ -16,6 +16,14 @@ impl Args {
         };
         let consumers = match self.consumer_count() {
             0 => "none".to_owned(),
+            count if self.consumer_split().parts > 1 => {
+                let groups = self.groups as usize;
+                format!(
+                    "{} in {} groups, split by topic",
+                    groups * count,
+                    groups * self.consumer_split().parts
+                )
+            }
             count => format!("{} groups of {count} members", self.groups),
         };
         let measured = match self.num_records {

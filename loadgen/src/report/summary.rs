@@ -156,6 +156,8 @@ fn uncommon_options(result: &RunResult) -> String {
     let mut out = String::new();
     let mut add = |text: Option<String>| out.extend(text.map(|text| format!(", {text}")));
     add(set("payload").map(|payload| format!("payload {payload}")));
+    add((result.option("split-topics") == "true")
+        .then(|| "clients and groups split by topic".into()));
     add(set("headers").map(|count| format!("{count} headers")));
     add(set("tombstones").map(|share| format!("tombstone ratio {share}")));
     add(set("transaction-duration-ms").map(|ms| format!("transactions of {ms} ms")));

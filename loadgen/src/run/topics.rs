@@ -186,8 +186,9 @@ pub(crate) async fn clean_up(args: &Args, target: &Target, created: &[String], r
         return;
     }
     let Ok(mut cluster) = Cluster::open(target.servers(), &args.client()).await else { return };
-    for group in 0..args.groups as usize {
-        let group = group_id(run, group);
+    let parts = args.consumer_split().parts;
+    for index in 0..args.groups as usize * parts {
+        let group = group_id(args, run, index / parts, index % parts);
         if let Ok(address) = cluster.coordinator_of(&group).await {
             let request = DeleteGroupsRequest { groups_names: vec![group] };
             let _ = cluster.request_at::<_, DeleteGroupsResponse>(&address, &request).await;

@@ -141,9 +141,12 @@ pub(crate) struct Consumer {
     pub(crate) has_work: Notify,
 }
 
-/// The group ID of one of a run's consumer groups.
-pub(crate) fn group_id(run: u64, group: usize) -> String {
-    format!("loadgen-{run:012x}-{group}")
+/// The group ID of consumer `number` of one of a run's `--groups`.
+pub(crate) fn group_id(args: &Args, run: u64, group: usize, number: usize) -> String {
+    match args.consumer_split().parts {
+        1 => format!("loadgen-{run:012x}-{group}"),
+        parts => format!("loadgen-{run:012x}-{group}-{}", number % parts),
+    }
 }
 
 impl Consumer {
@@ -230,8 +233,9 @@ impl Consumer {
         let mut member = Member::new(
             &me.args,
             me.bootstrap.clone(),
-            group_id(me.run, me.group),
+            group_id(&me.args, me.run, me.group, me.number),
             Arc::clone(&me.layout),
+            me.args.consumer_split().topics_of(me.number),
         );
         let over = || me.progress.consumers_stopping() || me.elapsed() >= goes;
         if me.args.group_protocol == GroupProtocol::Share {

@@ -41,7 +41,7 @@ impl Member {
             member_id: self.membership.member_id.clone(),
             member_epoch: self.membership.generation_id,
             rebalance_timeout_ms: joins.then_some(self.rebalance_timeout_ms),
-            subscribed_topic_names: joins.then(|| self.layout.topics.clone()),
+            subscribed_topic_names: joins.then(|| self.subscription().to_vec()),
             topic_partitions: Some(self.owned()),
             ..Default::default()
         };

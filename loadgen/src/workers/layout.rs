@@ -3,6 +3,7 @@
 use crate::workers::racks::Racks;
 use client::TopicView;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// Maps between topic partitions and slots. A slot is a partition's index among all partitions of
 /// the run's topics.
@@ -33,6 +34,16 @@ impl Layout {
             layout.topics.push(view.name);
         }
         layout
+    }
+
+    /// The layout of these topics alone, whose slots start at 0 again.
+    pub(crate) fn part(&self, topics: Range<usize>) -> Self {
+        let view = |topic: usize| TopicView {
+            name: self.topics[topic].clone(),
+            leaders: self.leaders[self.first[topic]..self.first[topic + 1]].to_vec(),
+        };
+        let racks = self.racks.part(self.first[topics.start]..self.first[topics.end]);
+        Self { racks, ..Self::new(topics.map(view).collect()) }
     }
 
     pub(crate) fn slots(&self) -> usize {
@@ -79,6 +90,7 @@ mod tests {
             assert_eq!(layout.slot_of(topic, partition), Some(slot));
         }
         assert_eq!(layout.place(4), ("y", 1));
+        assert_eq!(layout.part(1..2).place(1), ("y", 1));
         assert_eq!((layout.slot_of("y", 2), layout.slot_of("z", 0)), (None, None));
     }
 }

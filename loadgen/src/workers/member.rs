@@ -8,6 +8,7 @@ use client::{Connection, Settings, committed_offsets, find_coordinator, open_any
 use model::{ErrorCode, TopicId};
 use runtime::timer;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use wire::consumer_protocol::partitions_of;
@@ -28,6 +29,8 @@ pub(crate) struct Member {
     pub(super) membership: Membership,
     protocol: GroupProtocol,
     pub(super) layout: Arc<Layout>,
+    /// The indexes of the topics to which the member subscribes.
+    topics: Range<usize>,
     bootstrap: String,
     settings: Settings,
     session_timeout_ms: i32,
@@ -65,11 +68,13 @@ impl Member {
         bootstrap: String,
         group_id: String,
         layout: Arc<Layout>,
+        topics: Range<usize>,
     ) -> Self {
         Self {
             membership: Membership::new(group_id),
             protocol: args.group_protocol,
             layout,
+            topics,
             bootstrap,
             settings: args.client(),
             session_timeout_ms: args.session_timeout_ms,
@@ -78,6 +83,10 @@ impl Member {
             coordinator: None,
             heartbeat_state: HeartbeatState::default(),
         }
+    }
+
+    pub(super) fn subscription(&self) -> &[String] {
+        &self.layout.topics[self.topics.clone()]
     }
 
     /// The heartbeat interval. In the consumer and share protocols, the coordinator sets it.
@@ -162,7 +171,7 @@ impl Member {
     }
 
     async fn try_join(&mut self) -> Result<Vec<usize>, GroupError> {
-        let topics: Vec<&str> = self.layout.topics.iter().map(String::as_str).collect();
+        let topics: Vec<&str> = self.subscription().iter().map(String::as_str).collect();
         let timeouts = (self.session_timeout_ms, self.rebalance_timeout_ms);
         let request = self.membership.join_request(&topics, &[RANGE], timeouts);
         let mut joined: JoinGroupResponse = self.send_held(&request).await?;
@@ -175,7 +184,7 @@ impl Member {
         joined.protocol_name = Some(RANGE.to_owned());
         let count =
             |(number, topic): (usize, &String)| (topic.clone(), self.layout.span_of(number).1);
-        let counts = self.layout.topics.iter().enumerate().map(count).collect();
+        let counts = self.topics.clone().zip(self.subscription()).map(count).collect();
         let request = self.membership.sync_request(joined, &counts);
         let synced: SyncGroupResponse = self.send_held(&request).await?;
         match ErrorCode::from_code(synced.error_code) {

@@ -110,6 +110,7 @@ impl WorkerPool {
     ) -> Result<(), Failure> {
         let count = self.job.args.producer_count();
         let plan = self.job.args.plan();
+        let split = self.job.args.producer_split();
         for workers in over_threads(count, self.job.share) {
             let (job, plan, payloads) = (self.job.clone(), plan.clone(), Arc::clone(payloads));
             let spawned = WorkerThread::start("producer", job.args.io, async move || {
@@ -123,7 +124,11 @@ impl WorkerPool {
                         number,
                     ),
                     args: Arc::clone(&job.args),
-                    layout: Arc::clone(&job.layout),
+                    layout: match split.parts {
+                        1 => Arc::clone(&job.layout),
+                        _ => Arc::new(job.layout.part(split.topics_of(number))),
+                    },
+                    first_slot: job.layout.span_of(split.topics_of(number).start).0,
                     bootstrap: job.servers.clone(),
                     run: job.run,
                     seed: job.seed,

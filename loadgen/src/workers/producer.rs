@@ -19,7 +19,10 @@ use std::sync::mpsc::Sender;
 /// The configuration and shared state of one producer.
 pub(crate) struct Producer {
     pub(crate) args: Arc<Args>,
+    /// The topics of this producer. Its slots count from their first partition.
     pub(crate) layout: Arc<Layout>,
+    /// The index of that partition in the run. A slot that the producer reports must include it.
+    pub(crate) first_slot: usize,
     pub(crate) bootstrap: String,
     pub(crate) run: u64,
     pub(crate) seed: u64,

@@ -45,6 +45,12 @@ impl Racks {
         Self { brokers, remote_followers }
     }
 
+    /// The racks of these partitions alone.
+    pub(super) fn part(&self, slots: std::ops::Range<usize>) -> Self {
+        let remote_followers = slots.map(|slot| self.remote_followers(slot)).collect();
+        Self { brokers: self.brokers.clone(), remote_followers }
+    }
+
     pub(crate) fn has_rack(&self, rack: &str) -> bool {
         self.brokers.iter().any(|one| one.rack.as_deref() == Some(rack))
     }

@@ -373,7 +373,7 @@ impl Member {
         };
         let request = AlterShareGroupOffsetsRequest {
             group_id: self.membership.group_id.clone(),
-            topics: self.layout.topics.iter().map(topic).collect(),
+            topics: self.subscription().iter().map(topic).collect(),
         };
         let connection = self.coordinator().await?;
         let response: AlterShareGroupOffsetsResponse =
@@ -396,7 +396,7 @@ impl Member {
             member_id: self.membership.member_id.clone(),
             member_epoch: self.membership.generation_id,
             rack_id: None,
-            subscribed_topic_names: joins.then(|| self.layout.topics.clone()),
+            subscribed_topic_names: joins.then(|| self.subscription().to_vec()),
         };
         let connection = self.coordinator().await?;
         let response: ShareGroupHeartbeatResponse =

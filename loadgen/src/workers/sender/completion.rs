@@ -207,7 +207,8 @@ impl BatchSender {
         }
         let (producer, records) = (&self.producer, batch.planned.len() as u64);
         let origin = (producer.number as u32, batch.first_sequence);
-        let (stream, first) = Stream::of(&producer.args, (batch.slot, offset), origin);
+        let (stream, first) =
+            Stream::of(&producer.args, (producer.first_slot + batch.slot, offset), origin);
         let scheduled = (batch.planned[0].0, batch.planned[batch.planned.len() - 1].0);
         producer
             .progress

@@ -171,6 +171,7 @@ impl BatchSender {
             }
         }
         let mut outcome = self.outcome.take();
+        outcome.sequences.splice(..0, vec![SlotNumbers::default(); self.producer.first_slot]);
         outcome
             .stalls
             .extend(self.stall_trackers.borrow().iter().filter_map(|pending| pending.open_stall()));
