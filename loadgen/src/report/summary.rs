@@ -218,6 +218,7 @@ pub(crate) fn findings(result: &RunResult) -> Vec<Finding> {
         .chain(throttling("fetch", result.throttle.fetch))
         .chain(quota_limit(result))
         .chain(slow_consumers(result))
+        .chain(idle_consumers(result))
         .chain(own_limit(result))
         .chain(generator_delay_finding(result))
         .chain(racks(result))
@@ -407,6 +408,12 @@ pub(crate) fn verification_counts(result: &RunResult) -> String {
     let caveat = if found.complete { "" } else { " (not all read)" };
     let lost = or_dash(lost(result), |lost| lost.to_string());
     format!("{lost} / {} / {} / {}{caveat}", found.duplicated, found.out_of_order, found.damaged)
+}
+
+fn idle_consumers(result: &RunResult) -> Option<String> {
+    let note =
+        result.notes.iter().find(|note| note.contains(crate::verdict::reason::IDLE_CONSUMERS))?;
+    Some(format!("{note}."))
 }
 
 /// Describes how fast the `--backlog` grew and how fast the groups caught up. Returns `None` if the

@@ -6,6 +6,7 @@ use crate::run::broker_limits::BrokerLimits;
 use crate::run::drain::Drain;
 use crate::run::monitor::Monitor;
 use crate::run::target::Target;
+use crate::verdict::reason::IDLE_CONSUMERS;
 use crate::verdict::result::{
     AgentClock, BacklogFound, ClusterFound, ColdReadsFound, CopiesFound, Environment, FaultFound,
 };
@@ -15,7 +16,7 @@ use crate::workers::producer::ProducerOutcome;
 use crate::workers::progress::Window;
 use crate::workers::reread::StoredRecords;
 use crate::workers::verifier::Seen;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The reason why a run ended early.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,6 +126,27 @@ pub(super) struct Consumed {
     pub(super) pauses_ns: Vec<u64>,
     /// By group, the most records that one of its consumers processed during the measurement.
     pub(super) busiest: BTreeMap<usize, u64>,
+    /// The group and the number of each consumer that got no partition.
+    idle: BTreeSet<(usize, usize)>,
+}
+
+impl Consumed {
+    /// The note that names the consumers without a partition, if there were any.
+    pub(super) fn idle_note(&self, args: &Args) -> Option<String> {
+        const NAMED_MAX: usize = 3;
+        let name = |(group, number): &(usize, usize)| format!("consumer {number} of group {group}");
+        let named: Vec<String> = self.idle.iter().take(NAMED_MAX).map(name).collect();
+        let more = if self.idle.len() > NAMED_MAX { " and others" } else { "" };
+        let split = if args.topics > 1 && !args.split_topics { ", set --split-topics" } else { "" };
+        (!named.is_empty()).then(|| {
+            format!(
+                "{} of {} {IDLE_CONSUMERS} ({}{more}); raise --partitions{split} or lower --consumers",
+                self.idle.len(),
+                args.member_count(),
+                named.join(", ")
+            )
+        })
+    }
 }
 
 pub(super) fn merge_consumers(parts: Vec<ConsumerOutcome>) -> Consumed {
@@ -136,6 +158,7 @@ pub(super) fn merge_consumers(parts: Vec<ConsumerOutcome>) -> Consumed {
         redelivered: 0,
         pauses_ns: Vec::new(),
         busiest: BTreeMap::new(),
+        idle: BTreeSet::new(),
     };
     for part in parts {
         if part.consumed_in_window > 0 || part.pause_ns > 0 {
@@ -143,6 +166,7 @@ pub(super) fn merge_consumers(parts: Vec<ConsumerOutcome>) -> Consumed {
         }
         let busiest = all.busiest.entry(part.group).or_default();
         *busiest = part.consumed_in_window.max(*busiest);
+        all.idle.extend((part.had_partitions == Some(false)).then_some((part.group, part.number)));
         all.e2e.add(&part.e2e);
         all.warmup_e2e.add(&part.warmup_e2e);
         let total = &mut all.total;

@@ -315,6 +315,7 @@ pub(super) fn invalid_reasons_and_notes(
     if produced.sent == 0 && found.abort.is_none() {
         invalid.push(Cause::NothingSent.with(" during the measurement"));
     }
+    notes.extend(consumed.idle_note(args));
     notes.extend(notes_on_timing(found, consumed));
     notes.extend(notes_on_records(args, produced, verification));
     invalid.extend(faults_not_injected(found).into_iter().map(other));

@@ -3,6 +3,9 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// The words by which reports find the note about idle consumers.
+pub(crate) const IDLE_CONSUMERS: &str = "consumers got no partition";
+
 /// What makes a run invalid. Its `Display` is the start of the reason's message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {

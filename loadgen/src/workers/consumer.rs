@@ -31,6 +31,7 @@ const RETRY: Duration = Duration::from_millis(100);
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct ConsumerOutcome {
     pub(crate) group: usize,
+    pub(crate) number: usize,
     /// The latency from the scheduled send time to receipt, for records of the measurement.
     pub(crate) e2e: Latency,
     /// The end-to-end latencies since the last per-second report to the main thread. That report
@@ -68,6 +69,8 @@ pub(crate) struct ConsumerOutcome {
     errors_interval: BTreeMap<String, u64>,
     /// The number of assignments that this member received.
     pub(crate) rebalances: u64,
+    /// Whether the member had a partition at any time of the load, or `None` if that is unknown.
+    pub(crate) had_partitions: Option<bool>,
     /// When records were last received.
     #[serde(skip)]
     received_at: Option<Nanos>,
@@ -202,8 +205,11 @@ impl Consumer {
     /// Joins the group, consumes and commits until the consumers are stopped.
     pub(crate) async fn run(self) -> Result<ConsumerOutcome, String> {
         let me = Rc::new(self);
-        let outcome =
-            Rc::new(RefCell::new(ConsumerOutcome { group: me.group, ..Default::default() }));
+        let outcome = Rc::new(RefCell::new(ConsumerOutcome {
+            group: me.group,
+            number: me.number,
+            ..Default::default()
+        }));
         let (ticking, ticked) = (Rc::clone(&me), Rc::clone(&outcome));
         runtime::spawn(async move {
             let report = async {
@@ -330,6 +336,10 @@ impl Consumer {
                 if !is_ready && !self.progress.has_begun() {
                     is_ready = member.is_settled().await;
                     self.progress.members_ready.fetch_add(u64::from(is_ready), Relaxed);
+                }
+                if self.progress.has_begun() {
+                    *outcome.borrow_mut().had_partitions.get_or_insert(false) |=
+                        !assigned.is_empty();
                 }
                 if now >= beat_at {
                     beat_at = now + beat_every;

@@ -101,6 +101,20 @@ fn schema_is_registered_and_the_registry_password_is_redacted() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
+fn workload_file_gives_each_topic_its_consumers_and_the_report_names_the_surplus() {
+    let dir = temporary();
+    let path = dir.path().join("workload.yaml");
+    std::fs::write(&path, "topics: 3\nproducersPerTopic: 1\nconsumerPerSubscription: 2").unwrap();
+    let line = "--rate 300 --num-records 90 --warmup 0s --quiet --workload";
+    let (json, text) = verified(line, &[path.to_str().unwrap()]);
+    assert!(text.contains("3 of 6 consumers got no partition"), "{text}");
+    for partition in json["partitions"].as_array().unwrap() {
+        assert_eq!(partition["acknowledged_records"], 30, "{partition}");
+    }
+}
+
+#[test]
 #[ignore = "compares times: cargo xtask check --long --parts timing"]
 fn backlog_accumulates_and_consumers_catch_up() {
     let line = "--rate 5000 --partitions 2 --groups 2 --record-size 1000 --backlog 5MB --duration 4s --warmup 300ms --quiet";
