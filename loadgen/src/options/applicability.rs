@@ -46,6 +46,7 @@ enum Need {
     PollCommits,
     SeveralConsumers,
     LateGroups,
+    OpenBacklog,
     ClassicGroup,
     NoShareGroup,
     MeasuredObjectives,
@@ -126,6 +127,7 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("consumer-delay", Run, &[Consumers]),
     ("consume-rate", Run, &[Consumers]),
     ("backlog", Run, &[Consumers]),
+    ("backlog-drain-ratio", Run, &[Need::OpenBacklog]),
     ("cold-backlog", Run, &[Consumers]),
     ("group-protocol", Run, &[Consumers]),
     ("session-timeout-ms", Run, &[Consumers, ClassicGroup]),
@@ -207,6 +209,10 @@ impl Need {
                 "a group has only one consumer; raise --consumers",
             ),
             LateGroups => (run.late_groups > 0, "no group starts late; set --late-groups"),
+            Self::OpenBacklog => (
+                run.waits_for_backlog(),
+                "it needs --backlog, without --num-records or --rate-profile",
+            ),
             ClassicGroup => (
                 run.group_protocol == GroupProtocol::Classic,
                 "the broker sets this value for the consumer and share protocols; change its \

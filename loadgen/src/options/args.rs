@@ -297,6 +297,10 @@ pub(crate) struct Args {
     /// measurement, then measure how long they take to catch up
     #[arg(long, default_value_t = 0.0, value_parser = parse_bytes, value_name = "BYTES", help_heading = "Consumers")]
     pub(crate) backlog: f64,
+    /// Extend the measurement until --backlog is built and this fraction of it, from 0 to 1, is
+    /// drained. --duration counts from then
+    #[arg(long, value_parser = parse_share, value_name = "SHARE", help_heading = "Consumers")]
+    pub(crate) backlog_drain_ratio: Option<f64>,
     /// Pause consumers until this many unread bytes, such as 1GB, have left the brokers' disks,
     /// then measure how fast they read them from tiered storage. The topic must be tiered
     #[arg(long, default_value_t = 0.0, value_parser = parse_bytes, value_name = "BYTES", help_heading = "Consumers")]
@@ -615,6 +619,18 @@ impl Args {
         let is_constant = self.replay.is_none() && self.rate_profile == Profile::Constant;
         let lags = self.late_groups > 0 || self.scale_consumers || self.record_delay_ns() > 0;
         is_constant && !lags && self.records_per_s().is_some() && self.num_records.is_none()
+    }
+
+    /// Whether `--duration` starts only when the backlog is drained.
+    pub(crate) fn waits_for_backlog(&self) -> bool {
+        let is_endless = self.num_records.is_none() && self.rate_profile == Profile::Constant;
+        self.backlog_drain_ratio.is_some() && self.backlog > 0.0 && is_endless
+    }
+
+    /// The length of the measurement, or its limit if a number of records or a backlog ends it.
+    pub(crate) fn measured_max(&self) -> Duration {
+        let is_open = self.num_records.is_some() || self.waits_for_backlog();
+        if is_open { Duration::from_secs(86_400) } else { self.duration }
     }
 
     /// The scheduled rate over time, or `None` if unthrottled.

@@ -148,15 +148,28 @@ fn substitute(text: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<S
     Ok(out)
 }
 
-/// Translates a workload file. `searches` is set for `loadgen search`, which finds the rate itself.
-pub(crate) fn workload(text: &str, path: &Path, searches: bool) -> Result<Translation, String> {
+/// The parts of a workload that the command line decides instead of the file.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Overridden {
+    /// The command is `loadgen search`, which finds the rate itself.
+    pub(crate) rate: bool,
+    /// `--duration` is the length of the whole measurement, even with a backlog.
+    pub(crate) duration: bool,
+}
+
+/// Translates a workload file.
+pub(crate) fn workload(
+    text: &str,
+    path: &Path,
+    overridden: Overridden,
+) -> Result<Translation, String> {
     let mut fields = Fields::parse(text, &environment)?;
     let mut to = Translation::default();
-    topics_and_clients(&mut fields, &mut to)?;
+    let groups = topics_and_clients(&mut fields, &mut to)?;
     records(&mut fields, path, &mut to)?;
     match fields.number("producerRate")? {
         Some(rate) if rate > 0.0 => to.set("rate", rate),
-        Some(_) if !searches => {
+        Some(_) if !overridden.rate => {
             to.set("rate", "max");
             let note = "producerRate 0 is treated as --rate max; loadgen search --workload FILE \
                         finds the highest sustainable rate";
@@ -168,11 +181,13 @@ pub(crate) fn workload(text: &str, path: &Path, searches: bool) -> Result<Transl
         to.set("duration", format!("{minutes}m"));
     }
     to.set("warmup", format!("{}m", fields.number("warmupDurationMinutes")?.unwrap_or(1.0)));
+    let drain_ratio = fields.number("backlogDrainRatio")?.unwrap_or(1.0).clamp(0.0, 1.0);
     if let Some(gib) = fields.number("consumerBacklogSizeGB")?.filter(|gib| *gib > 0.0) {
-        to.set("backlog", gib * 1024f64.powi(3));
-    }
-    if fields.number("backlogDrainRatio")?.is_some_and(|ratio| ratio < 1.0) {
-        to.notes.push("ignoring backlogDrainRatio; consumers drain the whole backlog".to_owned());
+        // The benchmark adds up the backlogs of all subscriptions.
+        to.set("backlog", (gib * 1024f64.powi(3) / groups as f64).ceil());
+        if !overridden.rate && !overridden.duration {
+            to.set("backlog-drain-ratio", drain_ratio);
+        }
     }
     if let Some(ms) = fields.number("messageProcessingDelayMs")?.filter(|ms| *ms > 0.0) {
         to.set("consumer-delay", format!("{ms}ms"));
@@ -182,8 +197,9 @@ pub(crate) fn workload(text: &str, path: &Path, searches: bool) -> Result<Transl
 }
 
 /// Translates a workload's numbers of topics, partitions, groups and clients. The OpenMessaging
-/// Benchmark counts clients per topic, whereas loadgen's flags are totals.
-fn topics_and_clients(fields: &mut Fields, to: &mut Translation) -> Result<(), String> {
+/// Benchmark counts clients per topic, whereas loadgen's flags are totals. Returns the number of
+/// subscriptions, which is at least 1.
+fn topics_and_clients(fields: &mut Fields, to: &mut Translation) -> Result<u64, String> {
     let topics = fields.count("topics")?;
     if let Some(topics) = topics {
         to.set("topics", topics);
@@ -193,7 +209,8 @@ fn topics_and_clients(fields: &mut Fields, to: &mut Translation) -> Result<(), S
         to.set("partitions", partitions);
     }
     let mut consumers = fields.count("consumerPerSubscription")?;
-    match fields.count("subscriptionsPerTopic")? {
+    let groups = fields.count("subscriptionsPerTopic")?;
+    match groups {
         Some(0) => consumers = Some(0),
         Some(groups) => to.set("groups", groups),
         None => {}
@@ -210,7 +227,7 @@ fn topics_and_clients(fields: &mut Fields, to: &mut Translation) -> Result<(), S
             ));
         }
     }
-    Ok(())
+    Ok(groups.unwrap_or(1).max(1))
 }
 
 fn records(fields: &mut Fields, path: &Path, to: &mut Translation) -> Result<(), String> {
@@ -378,7 +395,7 @@ mod tests {
     }
 
     fn read(text: &str) -> Result<Translation, String> {
-        workload(text, Path::new("w.yaml"), false)
+        workload(text, Path::new("w.yaml"), Overridden::default())
     }
 
     #[test]
@@ -396,7 +413,8 @@ mod tests {
             "--key=round-robin:10000",
             "--key-size=10",
             "--warmup=1m",
-            "--backlog=2147483648",
+            "--backlog=1073741824",
+            "--backlog-drain-ratio=1",
         ] {
             assert!(found.flags.iter().any(|known| known == flag), "{flag}: {:?}", found.flags);
         }
@@ -421,7 +439,12 @@ mod tests {
             );
         }
         for searches in [false, true] {
-            let read = workload("producerRate: 0", Path::new("w"), searches).unwrap();
+            let read = workload(
+                "producerRate: 0",
+                Path::new("w"),
+                Overridden { rate: searches, duration: false },
+            )
+            .unwrap();
             assert_eq!(read.flags.contains(&"--rate=max".to_owned()), !searches);
         }
     }

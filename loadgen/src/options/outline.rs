@@ -30,6 +30,9 @@ impl Args {
             Some(records) => {
                 format!("measured until {} are sent", counted(records as f64, "record"))
             }
+            None if self.waits_for_backlog() => {
+                format!("measured until {:?} after the backlog is drained", self.duration)
+            }
             None => format!("{:?} measured", self.duration),
         };
         let or_none = |texts: Vec<String>| {
@@ -58,7 +61,15 @@ impl Args {
         let Some(plan) = self.plan() else { return "unthrottled (closed loop)".to_owned() };
         let seconds = (self.warmup.expected() + self.duration).as_secs_f64();
         let records = self.num_records.map_or_else(|| plan.records(seconds), |count| count as f64);
-        format!("{} records, {:.1} MB", thousands(records), records * self.record_bytes() / 1e6)
+        let (bound, records) = match self.waits_for_backlog() {
+            true => ("at least ", records + self.backlog / self.record_bytes()),
+            false => ("", records),
+        };
+        format!(
+            "{bound}{} records, {:.1} MB",
+            thousands(records),
+            records * self.record_bytes() / 1e6
+        )
     }
 
     /// The options that differ from their defaults, as flags.

@@ -58,6 +58,10 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
     redaction::register(&args);
     let command = selected(command, &args);
     let mut files = Vec::new();
+    let overridden = omb::Overridden {
+        rate: command.get_name() == "search",
+        duration: !files_of(&args, "--duration").is_empty(),
+    };
     // The parser refuses `--scenario`, `--driver` and `--workload` for a command without runs.
     for flag in FILES.into_iter().filter(|flag| given::find(command, &flag[2..]).is_some()) {
         for path in files_of(&args, flag) {
@@ -66,7 +70,7 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
             let translation = match flag {
                 "--scenario" => of_toml(&text, command),
                 "--driver" => omb::driver(&text, &path),
-                _ => omb::workload(&text, Path::new(&path), command.get_name() == "search"),
+                _ => omb::workload(&text, Path::new(&path), overridden),
             };
             let Translation { mut flags, notes } =
                 translation.map_err(|why| format!("{file}: {why}"))?;

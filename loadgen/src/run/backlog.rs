@@ -6,10 +6,21 @@ use crate::verdict::result::BacklogFound;
 use crate::workers::progress::Progress;
 use runtime::clock::Nanos;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 /// A group has caught up once its lag is at most the number of records produced in this many
 /// seconds.
 const CAUGHT_UP_S: f64 = 0.25;
+/// The least time without progress after which a run stops waiting for its backlog.
+const STALL_MIN: Duration = Duration::from_secs(10);
+
+/// The wait of a run with `--backlog-drain-ratio` for its backlog.
+struct Wait {
+    ratio: f64,
+    timeout: Duration,
+    /// The fewest records that were left to produce or to drain, and when that was.
+    best: Option<(f64, Nanos)>,
+}
 
 enum Stage {
     /// The measurement has not started.
@@ -34,6 +45,8 @@ pub(super) struct Backlog {
     groups: u64,
     stage: Stage,
     found: BacklogFound,
+    wait: Option<Wait>,
+    end_of_wait: Option<Result<(), String>>,
 }
 
 impl Backlog {
@@ -47,6 +60,12 @@ impl Backlog {
             groups,
             stage,
             found,
+            wait: args.backlog_drain_ratio.filter(|_| args.waits_for_backlog()).map(|ratio| Wait {
+                ratio,
+                timeout: args.drain_timeout.max(STALL_MIN),
+                best: None,
+            }),
+            end_of_wait: None,
         })
     }
 
@@ -66,8 +85,14 @@ impl Backlog {
                 self.found.records = records;
                 self.found.bytes = records as f64 * self.record_bytes;
                 if self.found.bytes < self.wanted_bytes {
+                    self.watch(
+                        (self.wanted_bytes - self.found.bytes) / self.record_bytes,
+                        now,
+                        "grow",
+                    );
                     return None;
                 }
+                self.wait.iter_mut().for_each(|wait| wait.best = None);
                 self.found.grew_s = Some(now.since(since) as f64 / 1e9);
                 self.found.read_from_s = Some(second(now));
                 self.stage = Stage::Shrinking { since: now, consumed };
@@ -82,10 +107,43 @@ impl Backlog {
                     self.found.read_per_s = Some((consumed - before) as f64 / took_s.max(1e-3));
                     self.stage = Stage::Over;
                 }
+                let whole = (self.found.records * self.groups) as f64;
+                let is_over = matches!(self.stage, Stage::Over);
+                let is_drained = |wait: &mut Wait| {
+                    is_over || wait.ratio == 0.0 || behind <= whole * (1.0 - wait.ratio)
+                };
+                if self.wait.take_if(is_drained).is_some() {
+                    self.end_of_wait = Some(Ok(()));
+                }
+                self.watch(behind, now, "shrink");
                 None
             }
             Stage::Waiting | Stage::Over => None,
         }
+    }
+
+    /// Ends the wait if the records that are `left` have stopped falling, because the run would
+    /// otherwise fill the brokers' disks.
+    fn watch(&mut self, left: f64, now: Nanos, verb: &str) {
+        let Some(wait) = &mut self.wait else { return };
+        match wait.best.filter(|(best, _)| *best <= left) {
+            None => wait.best = Some((left, now)),
+            Some((_, at)) if now >= at + wait.timeout => {
+                self.end_of_wait = Some(Err(format!(
+                    "the run stopped waiting for the backlog, which did not {verb} for {:?}; lower \
+                     the rate or raise --drain-timeout",
+                    wait.timeout
+                )));
+                self.wait = None;
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// Returns a value once, when `--duration` must start. An error says why the backlog is not
+    /// drained.
+    pub(super) fn take_end_of_wait(&mut self) -> Option<Result<(), String>> {
+        self.end_of_wait.take()
     }
 
     pub(super) fn found(self) -> BacklogFound {

@@ -56,8 +56,6 @@ const WORKERS_TIMEOUT: Duration = STOP_WITHIN.saturating_add(Duration::from_secs
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum size of a single-record batch, excluding the record's key and value.
 const BATCH_OVERHEAD: usize = 61 + 40;
-/// The planned duration of a run that ends after `--num-records` instead of after a time.
-const ENDLESS: Duration = Duration::from_secs(86_400);
 
 /// The default command: performs one run and writes its reports.
 pub(crate) async fn run(args: Args, session: Session) -> Result<ExitStatus, Failure> {
@@ -283,9 +281,8 @@ pub(crate) async fn measure(
     // The schedule is fixed before any producer runs, and its start leaves the producers time to
     // get ready.
     let start = session.start().await;
-    let measured = if args.num_records.is_some() { ENDLESS } else { args.duration };
     let opens = start + args.warmup.longest();
-    let planned = Window::new(opens, opens + measured);
+    let planned = Window::new(opens, opens + args.measured_max());
     progress.begin(start, planned);
     let started_unix_ms = clock::unix_ms() + (start.since(clock::now()) / 1_000_000) as i64;
     let payloads = ready.payloads.take().expect("Ready::of creates the payloads");
@@ -407,6 +404,10 @@ async fn watch(
             if let Some(held) = held {
                 workers.hold_consumers(held);
             }
+            if let Some(end) = backlog.as_mut().and_then(Backlog::take_end_of_wait) {
+                monitor.notes.extend(end.err());
+                workers.settle(monitor.start_duration());
+            }
             let refused = || progress.refused().cloned().map(AbortReason::Refused);
             let interrupted = || session.is_interrupted().then_some(AbortReason::Interrupted);
             if cut.is_none()
@@ -489,7 +490,7 @@ impl Workers {
         }
     }
 
-    /// Sends the final measurement window to the agents when an automatic warm-up ends.
+    /// Sends the final measurement window to the agents.
     fn settle(&self, window: Window) {
         if let Self::Remote(conductor) = self {
             conductor.settle(window);

@@ -191,6 +191,28 @@ fn a_falling_rate_or_a_long_linger_time_leaves_no_queue_from_the_warm_up() {
 }
 
 #[test]
+fn duration_starts_when_the_backlog_is_drained_or_has_stopped_shrinking() {
+    // The backlog of 120 records takes 6 s to build, and 6 s to drain at 40 records/s.
+    for (ratio, consume_rate, agents, expected_s) in
+        [(1.0, 40, 2, 13.0), (0.5, 40, 0, 10.0), (1.0, 19, 0, 17.0)]
+    {
+        let line = format!(
+            "--bootstrap-server {} --rate 20 --record-size 100 --backlog 12000 --duration 1s --quiet \
+             --warmup 0s --drain-timeout 10s --backlog-drain-ratio {ratio} --consume-rate {consume_rate} \
+             --producers 1 --keep-topic",
+            server(0)
+        );
+        let scenario = Scenario { agents, ..Scenario::plain() };
+        let (result, _) =
+            world::simulate_line(1, &line, &scenario, &[plain_cluster()]).runs.remove(0);
+        let measured_s = result["measured_s"].as_f64().unwrap();
+        assert!((measured_s - expected_s).abs() < 1.0, "{line}: {measured_s}");
+        assert_eq!(result["outcome"], "passed", "{line}: {}", result["invalid"]);
+        assert_eq!(result["notes"].to_string().contains("did not shrink"), consume_rate < 20);
+    }
+}
+
+#[test]
 fn a_backlog_that_was_read_does_not_excuse_a_later_stall_of_fetches() {
     let stall = Some((Stalled::Fetch, Period::once(2.5, 4.0)));
     let result =

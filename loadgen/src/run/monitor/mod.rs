@@ -243,6 +243,16 @@ impl<'t> Monitor<'t> {
         Some(self.window)
     }
 
+    /// Ends the measurement after `--duration` from now, and returns the final window.
+    pub(crate) fn start_duration(&mut self) -> Window {
+        if !self.closed {
+            let end = clock::now() + self.args.duration.max(NOTICE);
+            self.window = Window::new(self.window.start(), end);
+            self.progress.settle(self.window);
+        }
+        self.window
+    }
+
     /// Records one second of the warm-up for the stability check.
     fn take_second(&mut self, sample: &Sample) {
         const KEPT_UP: f64 = 0.95;
@@ -386,9 +396,11 @@ impl<'t> Monitor<'t> {
             _ => "measure",
         };
         let left_s = if phase == "drain" { 0.0 } else { self.window.seconds() - sample.at_s };
+        let is_open =
+            self.args.waits_for_backlog() && left_s > self.args.duration.as_secs_f64() + 1.0;
         let seen = DashboardData {
             phase,
-            left_s: Some(left_s).filter(|_| !self.progress.is_settling()),
+            left_s: Some(left_s).filter(|_| !self.progress.is_settling() && !is_open),
             sample,
             earlier: &self.samples,
             produce: &self.timeline.produce,
