@@ -50,7 +50,7 @@ fn dispatch(cli: Cli) -> Result<ExitStatus, Failure> {
     // Experiment subcommands other than `plan` handle `--dry-run` themselves.
     let outline = match &cli.command {
         None if cli.run.dry_run => {
-            cli.run.check_inputs().map_err(Failure::usage)?;
+            cli.run.check_dry_run().map_err(Failure::usage)?;
             Some(cli.run.outline())
         }
         Some(Command::Plan(args)) if args.run.dry_run => Some(plan::outline(args)?),

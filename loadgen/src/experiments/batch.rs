@@ -14,7 +14,7 @@ pub(super) fn dry_run<'r>(
 ) -> Result<ExitStatus, Failure> {
     let mut text = format!("{summary}\n");
     for (name, run) in runs {
-        run.args.check_inputs().map_err(Failure::usage)?;
+        run.args.check_dry_run().map_err(|why| Failure::usage(format!("{name}: {why}")))?;
         text += &format!("\n{}\n{}", redacted(&name), run.args.outline());
     }
     print_lines(&text);

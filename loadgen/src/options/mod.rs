@@ -5,6 +5,7 @@ pub(crate) mod applicability;
 pub(crate) mod args;
 pub(crate) mod client_security;
 pub(crate) mod faults;
+pub(crate) mod feasibility;
 pub(crate) mod flags;
 pub(crate) mod given;
 pub(crate) mod io;

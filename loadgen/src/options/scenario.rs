@@ -140,6 +140,11 @@ fn of_toml(text: &str, command: &clap::Command) -> Result<Translation, String> {
         check_key(name, value, command)?;
     }
     let mut notes = Vec::new();
+    if table.is_empty() {
+        notes.push(
+            "warning: the file sets no option, so the run uses the flags and the defaults".into(),
+        );
+    }
     // A run's scenario.toml outlives the broker process that it names.
     let pids =
         table.get("broker-pid").map(|pids| pids.to_string().replace('"', "").parse::<Pids>());
@@ -237,6 +242,12 @@ mod tests {
             assert!(why.contains(message) && why.contains("s.toml"), "{why}");
         }
         assert!(expanded("s.toml", "", "loadgen --scenario /no/such").is_err());
+    }
+
+    #[test]
+    fn scenario_without_options_causes_a_warning() {
+        let notes = |text| of_toml(text, &crate::cli::command()).unwrap().notes.len();
+        assert_eq!(["", "# rate = 5\n", "rate = 5"].map(notes), [1, 1, 0]);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use crate::load::Warmup;
 use crate::load::payload::Payloads;
 use crate::options::args::Args;
 use crate::options::faults::Fault;
+use crate::options::feasibility::DRAIN_MIN;
 use crate::report;
 use crate::run::backlog::Backlog;
 use crate::run::broker_limits::BrokerLimits;
@@ -33,7 +34,6 @@ use crate::workers::producer::ProducerOutcome;
 use crate::workers::progress::{Interval, Progress, STOP_WITHIN, Window};
 use crate::workers::racks::Racks;
 use client::{Connection, TopicView, within};
-use model::Compression;
 use runtime::clock::{self, Nanos};
 use runtime::{both, process, race, random, timer};
 use std::cell::{Cell, RefCell};
@@ -49,16 +49,14 @@ const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time that consumers get to drain after an aborted run. Any other run gets at least
 /// `DRAIN_MIN`.
 const DRAIN_AFTER_ABORT: Duration = Duration::from_secs(2);
-const DRAIN_MIN: Duration = Duration::from_secs(2);
 /// The timeout for collecting the outcomes of the producers or of the consumers. With the timeout
 /// for the clean-up, it ensures that a run ends whatever the cluster does.
 const WORKERS_TIMEOUT: Duration = STOP_WITHIN.saturating_add(Duration::from_secs(1));
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(3);
-/// The maximum size of a single-record batch, excluding the record's key and value.
-const BATCH_OVERHEAD: usize = 61 + 40;
 
 /// The default command: performs one run and writes its reports.
 pub(crate) async fn run(args: Args, session: Session) -> Result<ExitStatus, Failure> {
+    args.load_obstacle().inspect(|why| crate::terminal::warn_once(why));
     let output = report::output::Output::create(args.output.as_deref(), "run")?;
     let target = Target::of(&args).inspect_err(|_| output.abandon())?;
     let ran = measure(&args, &target, &session, output.dir()).await;
@@ -228,15 +226,7 @@ async fn racks(
 /// remedy.
 fn check_record_size(args: &Args, topic: &BTreeMap<String, String>) -> Result<(), Failure> {
     let most = topic.get("max.message.bytes").and_then(|text| text.parse::<usize>().ok());
-    let record = args.value_bytes_max() + args.key_bytes() as usize + BATCH_OVERHEAD;
-    match most.filter(|most| record > *most && args.compression_type == Compression::None) {
-        None => Ok(()),
-        Some(most) => Err(Failure::usage(format!(
-            "--record-size: a batch with one record needs {record} bytes, but the topic has \
-             max.message.bytes={most}; use smaller records or --topic-config \
-             max.message.bytes={record}"
-        ))),
-    }
+    most.map_or(Ok(()), |most| args.check_batch_limit(most)).map_err(Failure::usage)
 }
 
 /// Checks the open file limit in advance, because failed connections would look like an unreachable

@@ -79,6 +79,8 @@ fn contradictory_flags_are_refused_by_name() {
     for (line, named) in [
         ("--consumers|0|--backlog|1MB", "--backlog"),
         ("--bootstrap-server|127.0.0.1:1|--broker-pid|4000000000", "no such process"),
+        ("--backlog|1GB", "--duration"),
+        ("sweep|--vary|backlog=1MB,1GB", "--duration"),
         ("--num-records|1000|--warmup|5s", "--warmup"),
         ("--without-timing|--assert|e2e.p99<5ms", "--without-timing"),
         ("sweep|--vary|acks=0|--vary|acks=1", "twice"),
