@@ -160,8 +160,8 @@ pub(crate) struct Args {
     /// Fraction of records that are tombstones (null values), from 0 to 1
     #[arg(long, default_value_t = 0.0, value_parser = parse_share, value_name = "SHARE", help_heading = "Load")]
     pub(crate) tombstones: f64,
-    /// Value contents: random, text or file:PATH, or sample orders encoded as json, avro or
-    /// protobuf
+    /// Value contents: random, text, pool:N (N random values that repeat) or file:PATH, or sample
+    /// orders encoded as json, avro or protobuf
     #[arg(long, default_value = "random", help_heading = "Load")]
     pub(crate) payload: PayloadKind,
     /// Fraction of a random payload that is compressible, from 0 to 1
@@ -717,7 +717,9 @@ impl Args {
                 "--backlog cannot be used with --consumers 0, --late-groups or --scale-consumers",
             );
         }
-        if self.compressibility > 0.0 && self.payload != PayloadKind::Random {
+        if self.compressibility > 0.0
+            && !matches!(self.payload, PayloadKind::Random | PayloadKind::Pool(_))
+        {
             return wrong("--compressibility applies only to random payloads; omit --payload");
         }
         if self.duration < Duration::from_millis(10) {

@@ -20,15 +20,8 @@ const AUTO_COMMIT_INTERVAL: &str = "auto.commit.interval.ms";
 /// The limit of `--producers` and `--consumers`.
 const CLIENTS_MAX: u64 = 100_000;
 /// Fields of the benchmark and its forks that do not change the load.
-const WITHOUT_EFFECT: [&str; 7] = [
-    "description",
-    "logIntervalMillis",
-    "name",
-    "randomTopicNames",
-    "randomizedPayloadPoolSize",
-    "reset",
-    "sampleRateMillis",
-];
+const WITHOUT_EFFECT: [&str; 6] =
+    ["description", "logIntervalMillis", "name", "randomTopicNames", "reset", "sampleRateMillis"];
 
 /// The fields of a file that are not translated yet.
 struct Fields(BTreeMap<String, Value>);
@@ -231,16 +224,19 @@ fn topics_and_clients(fields: &mut Fields, to: &mut Translation) -> Result<u64, 
 }
 
 fn records(fields: &mut Fields, path: &Path, to: &mut Translation) -> Result<(), String> {
-    if let Some(bytes) = fields.count("messageSize")? {
-        to.set_record_size(bytes);
-    }
+    let size = fields.count("messageSize")?.inspect(|bytes| to.set_record_size(*bytes));
     let (random_share, file) = (fields.number("randomBytesRatio")?, fields.text("payloadFile")?);
-    match (fields.is_true("useRandomizedPayloads")?, random_share, file) {
-        (true, Some(share), _) => to.set("compressibility", (1.0 - share).clamp(0.0, 1.0)),
-        (false, _, Some(name)) if !name.is_empty() => {
-            to.set("payload", format!("file:{}", payload(path, &name)?.display()));
-        }
-        _ => {}
+    let distinct = fields.count("randomizedPayloadPoolSize")?.filter(|count| *count > 0);
+    if fields.is_true("useRandomizedPayloads")? {
+        to.set("compressibility", (1.0 - random_share.unwrap_or(0.0)).clamp(0.0, 1.0));
+        to.flags.extend(distinct.map(|count| format!("--payload=pool:{count}")));
+    } else if let Some(name) = file.filter(|name| !name.is_empty()) {
+        let file = payload(path, &name)?;
+        let bytes = file.metadata().map_err(|error| format!("payloadFile {name}: {error}"))?.len();
+        to.set("payload", format!("file:{}", file.display()));
+        to.notes.extend(size.filter(|size| *size != bytes).map(|size| {
+            format!("payloadFile has {bytes} bytes, but the records have the messageSize of {size}")
+        }));
     }
     // The benchmark has 10,000 keys of 10 characters.
     let distributor = fields.text("keyDistributor")?.unwrap_or_default();

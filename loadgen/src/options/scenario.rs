@@ -330,6 +330,7 @@ mod tests {
             "--rate=50000",
             "--duration=15m",
             "--compressibility=0.5",
+            "--payload=pool:1000",
             "--tag=workload=1 topic 16 partitions",
         ] {
             assert!(line.contains(flag), "{flag}: {line}");
