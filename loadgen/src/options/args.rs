@@ -64,6 +64,10 @@ pub(crate) struct Args {
     /// Topic to use; created if it does not exist [default: loadgen-RUN, deleted afterwards]
     #[arg(long, help_heading = "Cluster")]
     pub(crate) topic: Option<String>,
+    /// The existing topics that `kafka-perf consumer --include` selects instead.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) included_topics: Vec<String>,
     /// Number of topics. With more than one, their names end in -0, -1 and so on
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Cluster")]
     pub(crate) topics: u32,

@@ -1,6 +1,7 @@
 //! Translates the arguments of Kafka's performance tools into loadgen's flags.
 
 use crate::options::properties::{Pairs, Translation, pairs_of_file, translate};
+use regex_lite::Regex;
 use std::path::PathBuf;
 
 /// `loadgen kafka-perf`.
@@ -85,8 +86,11 @@ pub(crate) struct ConsumerPerf {
     #[command(flatten)]
     pub(crate) connected: Connected,
     /// Topic to consume from
-    #[arg(long)]
-    pub(crate) topic: String,
+    #[arg(long, required_unless_present = "include", conflicts_with = "include")]
+    topic: Option<String>,
+    /// Consume from all existing topics whose whole name matches this regular expression
+    #[arg(long, value_name = "REGEX", value_parser = parse_topic_pattern)]
+    pub(crate) include: Option<Regex>,
     /// Number of records to consume
     #[arg(long, visible_alias = "num-records")]
     pub(crate) messages: u64,
@@ -105,9 +109,15 @@ pub(crate) struct ConsumerPerf {
     /// Ignored; loadgen creates a group for each run
     #[arg(long)]
     group: Option<String>,
-    /// Ignored; loadgen prints only the total
+    /// Print a line for each reporting interval instead of the total
+    #[arg(long)]
+    pub(crate) show_detailed_stats: bool,
+    /// Interval of --show-detailed-stats [default: 5000]
     #[arg(long, value_name = "MS")]
-    reporting_interval: Option<u64>,
+    pub(crate) reporting_interval: Option<u64>,
+    /// Format of the times, which are in UTC, as a pattern of Java's SimpleDateFormat
+    #[arg(long, default_value = "yyyy-MM-dd HH:mm:ss:SSS", value_name = "PATTERN", value_parser = parse_date_format)]
+    pub(crate) date_format: String,
     /// Ignored; the kernel sizes the socket's buffer
     #[arg(long, value_name = "BYTES")]
     socket_buffer_size: Option<u32>,
@@ -147,6 +157,35 @@ struct NamedEndToEnd {
     /// Client properties file, including security settings
     #[arg(long, value_name = "FILE")]
     command_config: Option<String>,
+}
+
+fn parse_topic_pattern(text: &str) -> Result<Regex, regex_lite::Error> {
+    Regex::new(text).and_then(|_| Regex::new(&format!("^(?:{text})$")))
+}
+
+/// Translates a pattern of Java's `SimpleDateFormat` into one of strftime.
+fn parse_date_format(text: &str) -> Result<String, String> {
+    const FIELDS: &str = "yyyy=%Y yy=%y y=%Y MMMM=%B MMM=%b MM=%m M=%-m dd=%d d=%-d EEEE=%A EEE=%a \
+        HH=%H H=%-H hh=%I h=%-I a=%p mm=%M m=%-M ss=%S s=%-S SSS=%3f z=UTC Z=+0000";
+    let fields = || FIELDS.split(' ').filter_map(|field| field.split_once('='));
+    let (mut out, mut is_quoted) = (String::new(), false);
+    for run in text.chars().collect::<Vec<_>>().chunk_by(char::eq) {
+        let letters = String::from_iter(run);
+        if run[0] == '\'' {
+            out += &letters[..run.len() / 2];
+            is_quoted ^= run.len() % 2 == 1;
+        } else if is_quoted || !run[0].is_ascii_alphabetic() {
+            out += &letters.replace('%', "%%");
+        } else if run[0] == 'X' {
+            out.push('Z');
+        } else if let Some((_, field)) = fields().find(|(name, _)| *name == letters) {
+            out += field;
+        } else {
+            let known: Vec<_> = fields().map(|(name, _)| name).collect();
+            return Err(format!("{letters} is not supported; use {}", known.join(", ")));
+        }
+    }
+    if is_quoted { Err("a closing quote is missing".to_owned()) } else { Ok(out) }
 }
 
 impl Connected {
@@ -242,7 +281,7 @@ impl ProducerPerf {
 impl ConsumerPerf {
     pub(crate) fn translate(&self) -> Result<Translation, String> {
         let (mut to, _) = self.connected.translate()?;
-        to.set("topic", &self.topic);
+        to.flags.extend(self.topic.as_ref().map(|topic| format!("--topic={topic}")));
         if let Some(bytes) = self.fetch_size {
             to.set("max-partition-fetch-bytes", bytes);
         }
@@ -250,7 +289,10 @@ impl ConsumerPerf {
         let ignored = [
             (self.group.is_some(), "--group; loadgen uses a temporary group and its own offsets"),
             (self.print_metrics, "--print-metrics; the result line has all measurements"),
-            (self.reporting_interval.is_some(), "--reporting-interval; only the total is printed"),
+            (
+                self.reporting_interval.is_some() && !self.show_detailed_stats,
+                "--reporting-interval; it applies to --show-detailed-stats",
+            ),
             (
                 self.socket_buffer_size.is_some(),
                 "--socket-buffer-size; the kernel sizes the buffer",
@@ -334,6 +376,16 @@ mod tests {
         };
         parse_run(flags.iter().map(Into::into)).map_err(|failure| failure.message)?;
         Ok(flags)
+    }
+
+    #[test]
+    fn java_date_patterns_give_the_same_text() {
+        let text = |java| {
+            parse_date_format(java).map(|to| model::calendar::format_utc(1_700_000_000_123, &to))
+        };
+        assert_eq!(text("yyyy-MM-dd HH:mm:ss:SSS").unwrap(), "2023-11-14 22:13:20:123");
+        assert_eq!(text("d MMM'T'h 'o''clock' % X").unwrap(), "14 NovT10 o'clock % Z");
+        assert!(text("ww").is_err() && text("'open").is_err());
     }
 
     #[test]

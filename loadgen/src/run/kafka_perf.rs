@@ -4,98 +4,15 @@
 use crate::exit::{ExitStatus, Failure};
 use crate::options::args::Args;
 use crate::options::flags::parse_run;
-use crate::options::kafka_perf::{ConsumerPerf, KafkaPerfArgs, ProducerPerf, Tool};
+use crate::options::kafka_perf::{KafkaPerfArgs, ProducerPerf, Tool};
 use crate::options::properties::Translation;
 use crate::report::output::Output;
-use crate::run::execute::{Ready, execute};
+use crate::run::consumer_perf::{self, MB};
+use crate::run::execute::execute;
 use crate::run::target::Target;
-use crate::run::topics::clean_up;
 use crate::session::Session;
 use crate::terminal::{print_lines, print_status, status};
 use crate::verdict::result::{LatencyFound, RunResult};
-use crate::workers::pool::WorkerPool;
-use crate::workers::progress::{Progress, STOP_WITHIN};
-use client::{Connection, start_offsets};
-use runtime::{clock, timer};
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-
-/// Kafka's tools define a megabyte as 1024 * 1024 bytes.
-const MB: f64 = 1_048_576.0;
-
-/// The result of consuming an existing topic.
-struct ReadOnly {
-    records: u64,
-    bytes: u64,
-    /// The time until the group had its assignment. `read` is the time from then until the last
-    /// record.
-    joined: Duration,
-    read: Duration,
-}
-
-/// The interval at which the consumer's progress is polled.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// Consumes a topic with a single-member group, until enough records were read or none arrives
-/// within the tool's timeout.
-async fn read_only(
-    args: &Args,
-    tool: &ConsumerPerf,
-    session: &Session,
-) -> Result<ReadOnly, Failure> {
-    let target = Target::of(args)?;
-    let mut ready = Ready::of(args, &target).await?;
-    if !tool.from_latest {
-        let mut starts = Vec::new();
-        let layout = &ready.job.layout;
-        for slot in 0..layout.slots() {
-            let (topic, partition) = layout.place(slot);
-            let sending = async {
-                let mut leader = Connection::open(&layout.leaders[slot], &args.client()).await?;
-                let found = start_offsets(&mut leader, topic, &[partition]).await?;
-                found
-                    .get(&partition)
-                    .copied()
-                    .ok_or_else(|| format!("{topic}: the broker returned no start offset"))
-            };
-            starts.push(sending.await.map_err(Failure::unreachable)?);
-        }
-        ready.job.progress = Arc::new(Progress::new(args, starts.clone()));
-        ready.job.starts = Arc::new(starts);
-    }
-    let (progress, run) = (Arc::clone(&ready.job.progress), ready.job.run);
-    let began = clock::now();
-    let mut workers = WorkerPool::start(ready.job)?;
-    let (mut joined_at, mut last) = (None, (began, 0));
-    let timeout = Duration::from_millis(tool.timeout);
-    while last.1 < tool.messages && !session.is_interrupted() && !workers.consumers_gone() {
-        timer::sleep(POLL_INTERVAL).await;
-        let now = clock::now();
-        if joined_at.is_none() && progress.members_ready.load(Relaxed) > 0 {
-            (joined_at, last.0) = (Some(now), now);
-        }
-        let consumed = progress.consumed.load(Relaxed);
-        if consumed > last.1 {
-            last = (now, consumed);
-        } else if now >= last.0 + timeout {
-            break;
-        }
-    }
-    progress.stop_consumers();
-    let outcomes = workers.consumed(clock::now() + STOP_WITHIN).await;
-    if let Some(why) = progress.refused() {
-        return Err(Failure::unreachable(why));
-    }
-    clean_up(args, &target, &ready.created_topics, run).await;
-    let joined_at = joined_at.unwrap_or(last.0);
-    Ok(ReadOnly {
-        records: last.1,
-        bytes: outcomes.iter().map(|outcome| outcome.foreign_bytes).sum(),
-        joined: Duration::from_nanos(joined_at.since(began)),
-        read: Duration::from_nanos(last.0.since(joined_at)),
-    })
-}
 
 /// The options of the run that a tool's arguments stand for.
 fn options_of(translated: Result<Translation, String>) -> Result<Args, Failure> {
@@ -114,11 +31,7 @@ pub(crate) async fn run(args: KafkaPerfArgs, session: Session) -> Result<ExitSta
             Ok(ExitStatus::from_code(result.exit_code))
         }
         Tool::Consumer(tool) => {
-            let args = options_of(tool.translate())?;
-            let began_ms = clock::unix_ms();
-            let found = read_only(&args, &tool, &session).await?;
-            print_lines(&consumer_lines(&tool, began_ms, &found));
-            Ok(if found.records == 0 { ExitStatus::Invalid } else { ExitStatus::Success })
+            consumer_perf::run(options_of(tool.translate())?, &tool, &session).await
         }
     }
 }
@@ -216,31 +129,6 @@ fn end_to_end_lines(latency: &LatencyFound) -> String {
     )
 }
 
-fn consumer_lines(tool: &ConsumerPerf, began_ms: i64, found: &ReadOnly) -> String {
-    const HEAD: &str = "start.time, end.time, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, \
-                        rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec";
-    let whole_s = (found.joined + found.read).as_secs_f64().max(1e-3);
-    let read_s = found.read.as_secs_f64().max(1e-3);
-    let (mb, records) = (found.bytes as f64 / MB, found.records as f64);
-    let line = format!(
-        "{}, {}, {mb:.4}, {:.4}, {records}, {:.4}, {}, {}, {:.4}, {:.4}",
-        time_of(began_ms),
-        time_of(began_ms + (whole_s * 1000.0) as i64),
-        mb / whole_s,
-        records / whole_s,
-        found.joined.as_millis(),
-        found.read.as_millis(),
-        mb / read_s,
-        records / read_s
-    );
-    if tool.hide_header { line } else { format!("{HEAD}\n{line}") }
-}
-
-/// Formats a timestamp in UTC, in the format of Kafka's tool.
-fn time_of(unix_ms: i64) -> String {
-    model::calendar::format_utc(unix_ms, "%Y-%m-%d %H:%M:%S:%3f")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -270,6 +158,5 @@ mod tests {
             end_to_end_lines(&latency),
             "Avg latency: 1.2500 ms\n\nPercentiles: 50th = 1, 99th = 4, 99.9th = 9"
         );
-        assert_eq!(time_of(1_700_000_000_123), "2023-11-14 22:13:20:123");
     }
 }

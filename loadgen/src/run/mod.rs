@@ -6,6 +6,7 @@ mod broker_limits;
 pub(crate) mod broker_stages;
 pub(crate) mod cluster;
 mod cold_reads;
+mod consumer_perf;
 mod diagnosis;
 mod drain;
 pub(crate) mod embedded;

@@ -37,6 +37,7 @@ pub(crate) async fn topics_of(
     let mut views = Vec::new();
     for number in 0..args.topics {
         let name = if args.topics == 1 { name.clone() } else { format!("{name}-{number}") };
+        let name = args.included_topics.get(number as usize).cloned().unwrap_or(name);
         if let Some(view) = describe(connection, &name).await.map_err(Failure::unreachable)? {
             check_existing_topic(connection, args, &view).await?;
             views.push(view);

@@ -52,7 +52,6 @@ pub(crate) struct ConsumerOutcome {
     pub(crate) out_of_order: u64,
     pub(crate) corrupt: u64,
     pub(crate) foreign: u64,
-    pub(crate) foreign_bytes: u64,
     pub(crate) fetches: u64,
     pub(crate) racks: RackTraffic,
     pub(crate) thread: ThreadLoad,

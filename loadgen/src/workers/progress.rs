@@ -105,6 +105,8 @@ pub(crate) struct Progress {
     events: SegQueue<Event>,
     pub(crate) acked: AtomicU64,
     pub(crate) consumed: AtomicU64,
+    /// The key and value bytes of the consumed records that are not from this run.
+    pub(crate) foreign_bytes: AtomicU64,
     /// The CPU time of all agents, in user mode and in the kernel.
     pub(crate) agents_cpu_us: [AtomicU64; 2],
     /// The position of each group in each partition, indexed by the group's number times the run's

@@ -218,7 +218,7 @@ impl RecordProcessor<'_> {
         };
         let checks_each = consumer.args.verify == Verify::Full && !all_records_are_intact(batch);
         let mut count = 0;
-        let mut handed_over = 0;
+        let (mut handed_over, mut foreign_bytes) = (0, 0);
         // The records of a batch normally have one producer, so its state is looked up only once.
         let mut current: Option<(u32, Seen)> = None;
         for record in records {
@@ -234,7 +234,7 @@ impl RecordProcessor<'_> {
             let own = Enveloped::of(record).filter(|own| own.envelope.run == consumer.run);
             let Some(own) = own else {
                 outcome.foreign += 1;
-                outcome.foreign_bytes += (value_bytes + record.key.map_or(0, <[u8]>::len)) as u64;
+                foreign_bytes += (value_bytes + record.key.map_or(0, <[u8]>::len)) as u64;
                 continue;
             };
             let envelope = own.envelope;
@@ -268,6 +268,7 @@ impl RecordProcessor<'_> {
         if handed_over > 0 {
             outcome.receive(self.now, self.window);
         }
+        consumer.progress.foreign_bytes.fetch_add(foreign_bytes, Relaxed);
         consumer.progress.consumed.fetch_add(count - handed_over, Relaxed);
     }
 }

@@ -216,6 +216,10 @@ fn kafka_perf_output_matches_kafka_and_its_topic_is_recorded_and_replayed() {
     let cells: Vec<&str> = last.split(", ").collect();
     assert!(code == Some(0) && cells.len() == 10, "{text}");
     assert_eq!((cells[2], cells[4]), ("0.1907", "2000"), "MB and messages: {text}");
+    let line =
+        "kafka-perf consumer --include th.* --messages 2000 --timeout 20000 --show-detailed-stats";
+    let (_, text) = run(&[&words(line)[..], &at].concat(), dir.path());
+    assert!(text.starts_with("time, threadId, ") && text.contains(", 0, 0.1907, "), "{text}");
     let left = std::fs::read_dir(dir.path().join("loadgen-results")).unwrap().count();
     assert_eq!(left, 2, "the producer's results are in the working directory: {text}");
 
