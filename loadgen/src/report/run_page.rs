@@ -97,7 +97,7 @@ fn latency(result: &RunResult, body: &mut String) {
     .filter(|(.., shown)| *shown)
     .map(|(name, found, _)| latency_row(name, found))
     .collect();
-    *body += "<h2>Latency</h2>";
+    *body += "<h2 id=\"histogram\">Latency</h2>";
     *body += &latency_table(&rows);
     *body += "<p class=\"lead\">Produce and end-to-end latency run from the scheduled send time to the \
         acknowledgement and to the receipt. Client queue runs from a batch's first record to its \
@@ -213,17 +213,21 @@ fn lag(result: &RunResult, body: &mut String) {
         return;
     }
     *body += "<h2>Consumer lag</h2>";
-    let mut drawn = Vec::new();
+    let (mut drawn, mut committed) = (Vec::new(), Vec::new());
     for group in 0..result.lag.groups.len().min(4) {
         let of = |s: &Sample| s.lag_records.get(group).map(|lag| *lag as f64);
         drawn.push(Line::new(format!("group {group}"), series(result, of)));
         let of = |s: &Sample| {
             s.lag_committed_records.get(group).copied().flatten().map(|lag| lag as f64)
         };
-        drawn.push(Line::new(format!("group {group}, committed"), series(result, of)).dashed());
+        committed.push(Line::new(format!("group {group}"), series(result, of)).dashed());
     }
     *body += &lines(&timeline(result, "Lag in records, summed over partitions", "records"), &drawn);
     worst_partitions(result, body);
+    // The records of one commit interval would flatten the lag on a shared axis.
+    if committed.iter().any(|line| !line.points.is_empty()) {
+        *body += &lines(&timeline(result, "Committed lag", "records"), &committed);
+    }
     let rows: Vec<Vec<String>> = result
         .lag
         .groups
@@ -453,4 +457,23 @@ fn about(result: &RunResult, body: &mut String) {
         systems differ.</li></ul><footer>The raw data is in this directory: result.json (described \
         by loadgen schema), produce.hlog and end_to_end.hlog (HdrHistogram logs), lag.csv, and \
         scenario.toml, which repeats the run.</footer>";
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn committed_lag_does_not_scale_the_lag_chart() {
+        let sample = Sample {
+            lag_records: vec![117],
+            lag_committed_records: vec![Some(450_000)],
+            ..Sample::default()
+        };
+        let page = of_run(&RunResult { series: vec![sample], ..RunResult::example() });
+        let chart = |title: &str| page.split("<svg").find(|svg| svg.contains(title)).unwrap();
+        assert!(chart(">Lag in records").contains(">150</text>"));
+        assert!(chart(">Committed lag<").contains(">500k</text>"));
+        assert!(page.contains("id=\"histogram\""), "experiments link to this anchor");
+    }
 }
