@@ -13,6 +13,15 @@ pub(crate) fn thousands(value: f64) -> String {
     if value < 0.0 { format!("-{out}") } else { out }
 }
 
+/// Formats a value for a sentence or a chart, with fewer decimals the larger it is.
+pub(crate) fn rounded(value: f64) -> String {
+    match value {
+        _ if value >= 100.0 || value.fract() == 0.0 => thousands(value),
+        _ if value >= 10.0 => format!("{value:.1}"),
+        _ => format!("{value:.2}"),
+    }
+}
+
 /// Formats a value with three decimals, or "-" if there is no value.
 pub(crate) fn figure(value: Option<f64>) -> String {
     or_dash(value, |value| format!("{value:.3}"))

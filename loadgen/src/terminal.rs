@@ -38,15 +38,27 @@ fn write_line(mut stream: impl Write, line: &str) {
     }
 }
 
+thread_local! {
+    static WARNINGS: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
+}
+
 /// Writes a warning to standard error unless this thread already wrote it. An experiment parses the
 /// same options again for each of its runs.
 pub(crate) fn warn_once(warning: &str) {
-    thread_local! {
-        static WRITTEN: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
-    }
-    if WRITTEN.with_borrow_mut(|written| written.insert(warning.to_owned())) {
+    if WARNINGS.with_borrow_mut(|written| written.insert(warning.to_owned())) {
         print_status(&format!("loadgen: warning: {warning}"));
     }
+}
+
+/// Writes a message to standard error, and keeps it among the `warnings`.
+pub(crate) fn warn(message: String) {
+    print_status(&format!("loadgen: {message}"));
+    WARNINGS.with_borrow_mut(|written| written.insert(message));
+}
+
+/// The warnings that this thread has written, which the report of an experiment repeats.
+pub(crate) fn warnings() -> Vec<String> {
+    WARNINGS.with_borrow(|written| written.iter().cloned().collect())
 }
 
 /// Writes one line to standard output, with control characters escaped.

@@ -1,9 +1,12 @@
-//! What the experiments share: the dry run, progress lines and the JUnit file.
+//! What the experiments share: the dry run, progress lines, warnings and the JUnit file.
 
 use crate::exit::{ExitStatus, Failure};
 use crate::options::args::Args;
 use crate::options::flags::Variant;
-use crate::terminal::{print_lines, print_status};
+use crate::redaction;
+use crate::report::experiment::caveats;
+use crate::report::experiment::measures::Measure;
+use crate::terminal::{self, print_lines, print_status};
 use crate::verdict::result::RunResult;
 use model::text::redacted;
 
@@ -26,6 +29,23 @@ pub(super) fn progress(base: &Args, line: &str) {
     if !base.quiet {
         print_status(line);
     }
+}
+
+/// The main figures and the verdict of a run, for a line of progress.
+pub(super) fn run_line(run: &RunResult) -> String {
+    format!(
+        "{:>10}/s  p99 ms: produce {}, e2e {}  {}",
+        Measure::Acknowledged.show(run),
+        Measure::Produce("p99").show(run),
+        Measure::EndToEnd("p99").show(run),
+        caveats::verdict(run)
+    )
+}
+
+/// The warnings of the command, as sentences for its report.
+pub(super) fn warnings() -> Vec<String> {
+    let sentence = |warning: &String| format!("Warning: {}.", redaction::message(warning));
+    terminal::warnings().iter().map(sentence).collect()
 }
 
 /// Writes the file of `--junit`, with one test suite for each named run.

@@ -1,86 +1,41 @@
 //! Tests the runs of two configurations for a difference in each metric.
 //!
-//! A latency that consists mostly of loadgen's own delay is known only between two bounds. A
-//! difference is proven if it holds for the bounds that favour it least. If the other bounds would
-//! be a regression, the metric's verdict is unknown.
+//! A figure is known only between two bounds if loadgen's own delay or CPU limited it, or if records
+//! are missing from it. A difference is proven if it holds for the bounds that favour it least. If
+//! the other bounds would be a regression, the metric's verdict is unknown.
 
+use crate::report::experiment::measures::{Bound, Measure, Reading};
 use crate::statistics::{bootstrap, holm, mann_whitney, median};
-use crate::verdict::result::{LatencyFound, RunResult};
+use crate::verdict::result::RunResult;
 
 /// The minimum number of rounds for a verdict. With fewer rounds, the rank test cannot reach 5 %
-/// after the correction for nine metrics.
+/// after the correction for eight metrics.
 pub(super) const ROUNDS_MIN: u32 = 6;
 pub(super) const SIGNIFICANT: f64 = 0.05;
 pub(super) const UNKNOWN: &str = "unknown";
+pub(super) const BETTER: &str = "B better";
+pub(super) const WORSE: &str = "B worse";
 
-/// The measured value of a metric in one run, and the lowest value that the cluster can have had.
-#[derive(Clone, Copy)]
-struct Measured {
-    value: f64,
-    lowest: f64,
-}
+/// A metric on which the two sides are compared, with its name.
+type Metric = (&'static str, Measure);
 
-/// A metric on which the two sides are compared.
-struct Metric {
-    name: &'static str,
-    of: fn(&RunResult) -> Option<Measured>,
-    more_is_better: bool,
-    /// Whether a comparison is inconclusive without a verdict on this metric.
-    is_required: bool,
-}
-
-fn exact(value: Option<f64>) -> Option<Measured> {
-    value.map(|value| Measured { value, lowest: value })
-}
-
-/// The latency percentile with this name, such as `p99`, which includes loadgen's own `delays`.
-fn percentile(latency: &LatencyFound, name: &str, delays: &[&LatencyFound]) -> Option<Measured> {
-    /// A bound of 0 would have no ratio.
-    const LOWEST_MS: f64 = 0.001;
-    let of = |found: &LatencyFound| found.named().find(|(other, _)| *other == name)?.1;
-    let own_ms: f64 = delays.iter().map(|delay| of(delay).unwrap_or(delay.max_ms)).sum();
-    let value = of(latency)?;
-    let lowest = if latency.is_spoiled(name) { (value - own_ms).max(LOWEST_MS) } else { value };
-    Some(Measured { value, lowest })
-}
-
-fn produce(run: &RunResult, name: &str) -> Option<Measured> {
-    percentile(&run.latency.produce, name, &[&run.latency.generator_lateness])
-}
-
-fn end_to_end(run: &RunResult, name: &str) -> Option<Measured> {
-    let latency = &run.latency;
-    percentile(
-        &latency.end_to_end,
-        name,
-        &[&latency.generator_lateness, &latency.consumer_lateness],
-    )
-}
-
-const fn cost(name: &'static str, of: fn(&RunResult) -> Option<Measured>) -> Metric {
-    Metric { name, of, more_is_better: false, is_required: true }
-}
-
-static METRICS: [Metric; 9] = [
-    Metric {
-        more_is_better: true,
-        ..cost("acknowledged records/s", |run| exact(Some(run.throughput.acknowledged_per_s)))
-    },
-    cost("produce p50 ms", |run| produce(run, "p50")),
-    cost("produce p99 ms", |run| produce(run, "p99")),
-    cost("end-to-end p50 ms", |run| end_to_end(run, "p50")),
-    cost("end-to-end p99 ms", |run| end_to_end(run, "p99")),
-    // Runs of fewer than 10,000 records lack this percentile, so it can only add a regression.
-    Metric { is_required: false, ..cost("end-to-end p99.9 ms", |run| end_to_end(run, "p99.9")) },
-    cost("broker CPU s/million", |run| {
-        exact(run.resources.broker.as_ref()?.cpu_s_per_million_records)
-    }),
-    cost("loadgen CPU s/million", |run| exact(run.resources.loadgen.cpu_s_per_million_records)),
-    Metric {
-        more_is_better: true,
-        ..cost("consumed records/s per group", |run| exact(run.consumed_per_group_s()))
-    },
+const METRICS: [Metric; 9] = [
+    ("acknowledged records/s", Measure::Acknowledged),
+    ("produce p50 ms", Measure::Produce("p50")),
+    ("produce p99 ms", Measure::Produce("p99")),
+    ("end-to-end p50 ms", Measure::EndToEnd("p50")),
+    ("end-to-end p99 ms", Measure::EndToEnd("p99")),
+    ("end-to-end p99.9 ms", Measure::EndToEnd("p99.9")),
+    ("broker CPU s/million", Measure::BrokerCpu),
+    ("loadgen CPU s/million", Measure::LoadgenCpu),
+    ("consumed records/s per group", Measure::Consumed),
 ];
+
+/// Whether a metric is only reported. loadgen's own cost says nothing about the cluster, and it even
+/// rises if a faster cluster responds to more requests.
+fn is_informational(measure: Measure) -> bool {
+    measure == Measure::LoadgenCpu
+}
 
 /// The comparison of one metric.
 #[derive(Clone, Debug, serde::Serialize)]
@@ -100,13 +55,26 @@ pub(super) struct Compared {
     pub(super) regression: bool,
     /// Whether `a` and `b` are upper bounds, because loadgen's own delay dominated a run.
     pub(super) upper_bounds: [bool; 2],
-    /// Whether the comparison as a whole is inconclusive without a verdict on this metric.
+    /// Whether `a` and `b` are lower bounds, because records were missing or loadgen was the limit.
+    pub(super) lower_bounds: [bool; 2],
+    /// Whether the metric has no part in the conclusion and the exit code.
+    pub(super) informational: bool,
     #[serde(skip)]
-    pub(super) is_required: bool,
+    pub(super) bounds: [Bound; 2],
+    #[serde(skip)]
+    pub(super) measure: Measure,
+}
+
+impl Compared {
+    /// Whether this metric makes the whole comparison inconclusive. Runs of fewer than 10,000
+    /// records have no p99.9, so that percentile can only add a regression.
+    pub(super) fn is_inconclusive(&self) -> bool {
+        self.verdict == UNKNOWN && self.measure != Measure::EndToEnd("p99.9")
+    }
 }
 
 /// Compares one metric, given its value in each round and the corrected p-value.
-fn compare(metric: &Metric, a: &[f64], b: &[f64], tolerance: f64, p: f64) -> Compared {
+fn compare(&(name, measure): &Metric, a: &[f64], b: &[f64], tolerance: f64, p: f64) -> Compared {
     let rounds: Vec<f64> = (0..a.len()).map(|round| round as f64).collect();
     let of = |values: &[f64], drawn: &[f64]| {
         median(&drawn.iter().map(|round| values[*round as usize]).collect::<Vec<_>>())
@@ -116,16 +84,17 @@ fn compare(metric: &Metric, a: &[f64], b: &[f64], tolerance: f64, p: f64) -> Com
     let [odd, even] =
         [0, 1].map(|from| a.iter().copied().skip(from).step_by(2).collect::<Vec<_>>());
     let differs = p < SIGNIFICANT && (low > 1.0 || high < 1.0);
-    let worse = if metric.more_is_better { ratio < 1.0 } else { ratio > 1.0 };
+    let worse = if measure.more_is_better() { ratio < 1.0 } else { ratio > 1.0 };
     let verdict = match (a.len() < ROUNDS_MIN as usize, differs) {
         (true, _) => "too few rounds",
         (false, false) => "~",
-        (false, true) if worse => "B worse",
-        (false, true) => "B better",
+        (false, true) if worse => WORSE,
+        (false, true) => BETTER,
     };
-    let beyond = if metric.more_is_better { high < 1.0 - tolerance } else { low > 1.0 + tolerance };
+    let beyond =
+        if measure.more_is_better() { high < 1.0 - tolerance } else { low > 1.0 + tolerance };
     Compared {
-        metric: metric.name.to_owned(),
+        metric: name.to_owned(),
         a: median(a),
         b: median(b),
         ratio,
@@ -134,50 +103,75 @@ fn compare(metric: &Metric, a: &[f64], b: &[f64], tolerance: f64, p: f64) -> Com
         noise: if even.is_empty() { 1.0 } else { median(&odd) / median(&even) },
         p,
         verdict: verdict.to_owned(),
-        regression: differs && beyond && a.len() >= ROUNDS_MIN as usize,
+        regression: !is_informational(measure)
+            && differs
+            && beyond
+            && a.len() >= ROUNDS_MIN as usize,
         upper_bounds: [false; 2],
-        is_required: metric.is_required,
+        lower_bounds: [false; 2],
+        informational: is_informational(measure),
+        bounds: [Bound::Exact; 2],
+        measure,
     }
 }
 
-/// Compares every metric that a round has measured, with these values of A's and B's runs.
-fn compare_with(
-    rounds: &[(&Metric, Vec<(Measured, Measured)>)],
-    tolerance: f64,
-    values: fn(&(Measured, Measured)) -> (f64, f64),
-) -> Vec<Compared> {
-    let values: Vec<(Vec<f64>, Vec<f64>)> =
-        rounds.iter().map(|(_, pairs)| pairs.iter().map(values).unzip()).collect();
-    let corrected = holm(&values.iter().map(|(a, b)| mann_whitney(a, b)).collect::<Vec<_>>());
-    let all = rounds.iter().zip(&values).zip(corrected);
-    all.map(|(((metric, _), (a, b)), p)| compare(metric, a, b, tolerance, p)).collect()
+/// The readings of A and of B in the rounds in which both measured a metric.
+type Rounds = (Metric, [Vec<Reading>; 2]);
+
+/// The values of A and B: as measured, or else at the bounds that favour one side.
+fn values(((_, measure), sides): &Rounds, favoured: Option<usize>) -> [Vec<f64>; 2] {
+    let own_ms =
+        |side: usize| median(&sides[side].iter().map(|one| one.own_ms).collect::<Vec<_>>());
+    [0, 1].map(|side| {
+        // The delay that loadgen adds to one side only is no difference between the clusters.
+        let excess_ms = own_ms(side) - own_ms(1 - side);
+        let value = |reading: &Reading| match favoured {
+            None => reading.value,
+            Some(favoured) if (favoured == side) == measure.more_is_better() => reading.highest,
+            Some(_) => reading.lowest_without(excess_ms),
+        };
+        sides[side].iter().map(value).collect()
+    })
 }
 
-pub(super) fn compare_all(a: &[RunResult], b: &[RunResult], tolerance: f64) -> Vec<Compared> {
-    // A round counts for a metric if both of its runs measured that metric. A rate of 0 is a result.
-    let pairs = |metric: &'static Metric| {
-        let pairs = a.iter().zip(b).filter_map(|(a, b)| (metric.of)(a).zip((metric.of)(b)));
-        let pairs: Vec<_> = pairs
-            .filter(|(a, b)| a.value > 0.0 && (b.value > 0.0 || metric.more_is_better))
-            .collect();
-        (!pairs.is_empty()).then_some((metric, pairs))
+fn compare_with(rounds: &[Rounds], tolerance: f64, favoured: Option<usize>) -> Vec<Compared> {
+    let tested = |rounds: &Rounds| {
+        let [a, b] = values(rounds, favoured);
+        (rounds.0, mann_whitney(&a, &b), a, b)
     };
-    let rounds: Vec<_> = METRICS.iter().filter_map(pairs).collect();
-    let mut shown = compare_with(&rounds, tolerance, |(a, b)| (a.value, b.value));
-    let b_at_best = compare_with(&rounds, tolerance, |(a, b)| (a.value, b.lowest));
-    let b_at_worst = compare_with(&rounds, tolerance, |(a, b)| (a.lowest, b.value));
+    let mut all: Vec<_> = rounds.iter().map(tested).collect();
+    let deciding = all.iter_mut().filter(|((_, measure), ..)| !is_informational(*measure));
+    let deciding: Vec<&mut f64> = deciding.map(|(_, p, ..)| p).collect();
+    let corrected = holm(&deciding.iter().map(|p| **p).collect::<Vec<_>>());
+    deciding.into_iter().zip(corrected).for_each(|(p, corrected)| *p = corrected);
+    all.iter().map(|(metric, p, a, b)| compare(metric, a, b, tolerance, *p)).collect()
+}
+
+/// Compares every metric, given the runs of A and B in each valid round.
+pub(super) fn compare_all(pairs: &[[&RunResult; 2]], tolerance: f64) -> Vec<Compared> {
+    // A round counts for a metric if both of its runs measured that metric. A rate of 0 is a result.
+    let rounds = |metric @ (_, measure): Metric| {
+        let (a, b): (Vec<_>, Vec<_>) = (pairs.iter())
+            .filter_map(|[a, b]| measure.of(a).zip(measure.of(b)))
+            .filter(|(a, b)| a.value > 0.0 && (b.value > 0.0 || measure.more_is_better()))
+            .unzip();
+        (!a.is_empty()).then_some((metric, [a, b]))
+    };
+    let rounds: Vec<Rounds> = METRICS.into_iter().filter_map(rounds).collect();
+    let [mut shown, b_at_worst, b_at_best] =
+        [None, Some(0), Some(1)].map(|favoured| compare_with(&rounds, tolerance, favoured));
     for (at, row) in shown.iter_mut().enumerate() {
-        let (pairs, best, worst) = (&rounds[at].1, &b_at_best[at], &b_at_worst[at]);
-        let is_bound = |run: &Measured| run.lowest < run.value;
-        row.upper_bounds =
-            [pairs.iter().any(|(a, _)| is_bound(a)), pairs.iter().any(|(_, b)| is_bound(b))];
-        if row.upper_bounds == [false; 2] {
+        let (sides, best, worst) = (rounds[at].1.each_ref(), &b_at_best[at], &b_at_worst[at]);
+        row.bounds = sides.map(|side| Bound::of_median(side));
+        row.upper_bounds = sides.map(|side| side.iter().any(|one| one.lowest < one.value));
+        row.lower_bounds = sides.map(|side| side.iter().any(|one| one.highest > one.value));
+        if values(&rounds[at], Some(0)) == values(&rounds[at], Some(1)) {
             continue;
         }
         row.regression = best.regression;
         row.verdict = match (best.verdict.as_str(), worst.verdict.as_str()) {
             _ if worst.regression && !best.regression => UNKNOWN,
-            (proven @ ("B worse" | "too few rounds"), _) | (_, proven @ "B better") => proven,
+            (proven @ (WORSE | "too few rounds"), _) | (_, proven @ BETTER) => proven,
             _ => "~",
         }
         .to_owned();
@@ -188,7 +182,49 @@ pub(super) fn compare_all(a: &[RunResult], b: &[RunResult], tolerance: f64) -> V
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::verdict::result::OwnLimit;
     use runtime::random::Random;
+
+    /// The verdict on a metric and whether any metric regressed, if B is A with this change.
+    fn verdict(measure: Measure, change: impl Fn(&mut RunResult)) -> (String, bool) {
+        let mut a = RunResult::example();
+        (a.throughput.acknowledged_per_s, a.latency.produce.p50_ms) = (1000.0, Some(10.0));
+        a.resources.loadgen.cpu_s_per_million_records = Some(1.0);
+        let mut b = a.clone();
+        change(&mut b);
+        let all = compare_all(&[[&a, &b]; 6], 0.1);
+        let row = all.iter().find(|row| row.measure == measure).unwrap();
+        (row.verdict.clone(), all.iter().any(|row| row.regression))
+    }
+
+    #[test]
+    fn loadgens_own_cpu_time_saturation_and_delay_are_never_a_regression() {
+        let costly = |b: &mut RunResult| b.resources.loadgen.cpu_s_per_million_records = Some(9.0);
+        assert!(!verdict(Measure::LoadgenCpu, costly).1);
+        for (is_own, expected) in [(true, (UNKNOWN.into(), false)), (false, (WORSE.into(), true))] {
+            let slow = |b: &mut RunResult| {
+                b.throughput.acknowledged_per_s = 500.0;
+                b.own_limit = is_own.then_some(OwnLimit::ProducerCpu);
+            };
+            assert_eq!(verdict(Measure::Acknowledged, slow), expected);
+            let late = |b: &mut RunResult| {
+                b.latency.produce.p50_ms = Some(14.0);
+                b.latency.generator_lateness.p50_ms = is_own.then_some(4.0);
+            };
+            assert_eq!(verdict(Measure::Produce("p50"), late), expected);
+        }
+    }
+
+    #[test]
+    fn lower_bound_of_a_latency_can_prove_a_regression_but_no_gain() {
+        for (ms, expected) in [(5.0, UNKNOWN), (20.0, WORSE)] {
+            let open = |b: &mut RunResult| {
+                (b.latency.produce.p50_ms, b.latency.produce.at_least_from_ms) =
+                    (Some(ms), Some(0.0));
+            };
+            assert_eq!(verdict(Measure::Produce("p50"), open).0, expected);
+        }
+    }
 
     fn noisy(random: &mut Random, level: f64) -> f64 {
         level * (0.95 + random.below(1000) as f64 / 10_000.0)

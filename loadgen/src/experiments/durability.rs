@@ -3,12 +3,17 @@
 
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::batch;
+use crate::experiments::held::Held;
 use crate::numbers::thousands;
 use crate::options::applicability;
 use crate::options::args::{Acks, Args};
 use crate::options::flags::Variant;
 use crate::options::given::is_typed;
 use crate::redaction;
+use crate::report::experiment::caveats;
+use crate::report::experiment::document::all_facts;
+use crate::report::experiment::measures::Measure;
+use crate::report::experiment::point::Run;
 use crate::report::output::{Output, pretty};
 use crate::report::{html, markdown};
 use crate::run::execute::execute;
@@ -45,6 +50,11 @@ struct Cell {
     /// The verdict for readers, which names overload and throttling.
     #[serde(skip)]
     shown_verdict: String,
+    /// The throughput and the three latencies for readers, with their marks.
+    #[serde(skip)]
+    shown_figures: [String; 4],
+    /// The bounds and caveats of the run without a fault, and then of each run with one.
+    run_reports: Vec<serde_json::Value>,
     /// The records that were acknowledged (with acks=0, sent) but missing after kill -9. In a
     /// cluster, the run kills the broker that leads the most partitions.
     killed_lost: Option<u64>,
@@ -200,7 +210,9 @@ fn combinations(base: &Args) -> Result<Vec<Combination>, Failure> {
 }
 
 pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitStatus, Failure> {
-    let combinations = combinations(&args.run)?;
+    let mut combinations = combinations(&args.run)?;
+    let variants = combinations.iter_mut().flat_map(|one| &mut one.runs).map(|(_, run)| run);
+    let held = Held::apply(&args.run, variants).await?;
     if args.run.dry_run {
         let runs: Vec<_> = combinations.iter().flat_map(|one| &one.runs).collect();
         let summary = format!("{} combinations take {} runs.", combinations.len(), runs.len());
@@ -216,26 +228,27 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitSt
         for (name, run) in runs {
             let dir = output.subdirectory(name)?;
             let target = Target::of(&run.args)?;
-            results.push(execute(&run.args, &target, &session, &dir).await?);
+            results
+                .push(Run::new(name.clone(), execute(&run.args, &target, &session, &dir).await?));
         }
-        let cell = cell(acks, level, *keyed, &results[first], &results[first + 1..]);
+        let cell = cell(acks, level, *keyed, &results[first..]);
         let line = format!(
             "{:>2}/{} acks={acks:<3} {level:<8} {:<7} {:>10}/s  produce p99 {} ms  lost by kill -9: \
              {}, by power loss: {}",
             cells.len() + 1,
             combinations.len(),
             if *keyed { "keyed" } else { "unkeyed" },
-            thousands(cell.acknowledged_per_s),
-            cell.produce_p99_ms.map_or("-".to_owned(), |ms| format!("{ms:.2}")),
+            cell.shown_figures[0],
+            cell.shown_figures[2],
             format_count(cell.killed_lost),
             format_count(cell.power_cut_lost)
         );
         batch::progress(&args.run, &line);
         cells.push(cell);
     }
-    report(&args, &cells, &output)?;
-    let names = combinations.iter().flat_map(|one| &one.runs).map(|(name, _)| name.clone());
-    batch::write_junit(&args.run, names.zip(&results))?;
+    let named: Vec<_> = results.iter().map(|run| (run.directory.clone(), &run.result)).collect();
+    report(&args, &cells, &held, &named, &output)?;
+    batch::write_junit(&args.run, named)?;
     Ok(match session.is_interrupted() {
         true => ExitStatus::Interrupted,
         false => exit_status(&cells, args.run.brokers),
@@ -246,13 +259,9 @@ fn format_count(lost: Option<u64>) -> String {
     lost.map_or("unknown".to_owned(), |lost| thousands(lost as f64))
 }
 
-fn cell(
-    acks: &'static str,
-    level: &str,
-    keyed: bool,
-    result: &RunResult,
-    fault_runs: &[RunResult],
-) -> Cell {
+fn cell(acks: &'static str, level: &str, keyed: bool, runs: &[Run]) -> Cell {
+    let result = &runs[0].result;
+    let fault_runs: Vec<&RunResult> = runs[1..].iter().map(|run| &run.result).collect();
     let acked = acks != "0";
     let level = LEVELS.iter().copied().find(|known| *known == level).unwrap_or("as it is");
     let outage = |run: &RunResult| run.faults.first()?.outage_s.map(|(from, to)| to - from);
@@ -264,7 +273,8 @@ fn cell(
         let found = &run.verification;
         Some(lost(run)? + found.duplicated + found.out_of_order + found.damaged)
     };
-    let (killed, power_cut) = (fault_runs.first(), fault_runs.get(1));
+    let (killed, power_cut) = (fault_runs.first().copied(), fault_runs.get(1).copied());
+    let produce = |name| if acked { Measure::Produce(name).show(result) } else { "-".to_owned() };
     Cell {
         acks,
         level,
@@ -280,34 +290,41 @@ fn cell(
             .as_ref()
             .and_then(|used| used.cpu_s_per_million_records),
         verdict: result.verdict.clone(),
-        shown_verdict: crate::report::summary::verdict(result).to_owned(),
+        shown_verdict: caveats::verdict(result),
+        shown_figures: [
+            Measure::Acknowledged.show(result),
+            produce("p50"),
+            produce("p99"),
+            Measure::EndToEnd("p99").show(result),
+        ],
+        run_reports: runs.iter().map(Run::json).collect(),
         killed_lost: killed.and_then(lost),
         killed_outage_s: killed.and_then(outage),
         killed_verdict: killed.map(|run| run.verdict.clone()),
         power_cut_lost: power_cut.and_then(lost),
         power_cut_outage_s: power_cut.and_then(outage),
         power_cut_verdict: power_cut.map(|run| run.verdict.clone()),
-        wrong: fault_runs.iter().map(wrong).collect(),
+        wrong: fault_runs.into_iter().map(wrong).collect(),
     }
 }
 
-fn report(args: &DurabilityArgs, cells: &[Cell], output: &Output) -> Result<(), Failure> {
-    let head = REPORT_COLUMNS;
+fn rows(args: &DurabilityArgs, cells: &[Cell]) -> Vec<Vec<String>> {
     let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.3}"));
     let keys =
         if is_typed("key") { redacted(&args.run.key.to_string()) } else { "zipf".to_owned() };
-    let rows: Vec<Vec<String>> = cells
+    cells
         .iter()
         .map(|cell| {
+            let [rate, produce_p50, produce_p99, end_to_end_p99] = cell.shown_figures.clone();
             vec![
                 cell.acks.to_owned(),
                 cell.level.to_owned(),
                 if cell.keyed { keys.clone() } else { "none".to_owned() },
-                thousands(cell.acknowledged_per_s),
+                rate,
                 format!("{:.1}", cell.schedule_met * 100.0),
-                ms(cell.produce_p50_ms),
-                ms(cell.produce_p99_ms),
-                ms(cell.end_to_end_p99_ms),
+                produce_p50,
+                produce_p99,
+                end_to_end_p99,
                 ms(cell.broker_cpu_s_per_million_records),
                 format_count(cell.killed_lost),
                 cell.killed_outage_s.map_or("-".to_owned(), |s| format!("{s:.2}")),
@@ -317,12 +334,25 @@ fn report(args: &DurabilityArgs, cells: &[Cell], output: &Output) -> Result<(), 
                 cell.shown_verdict.clone(),
             ]
         })
-        .collect();
+        .collect()
+}
+
+fn report(
+    args: &DurabilityArgs,
+    cells: &[Cell],
+    held: &Held,
+    runs: &[(String, &RunResult)],
+    output: &Output,
+) -> Result<(), Failure> {
+    let (head, rows) = (REPORT_COLUMNS, rows(args, cells));
+    let facts = all_facts(runs.iter().map(|(_, run)| *run).collect(), &held.facts());
+    let facts = facts.into_iter().map(|(name, text)| format!("{name}: {text}")).collect();
+    let remarks = [facts, batch::warnings(), caveats::grouped_notes(runs)].concat();
     let json = serde_json::json!({
         "format": "weir-loadgen-durability", "format_version": 2,
         "command": crate::run::environment::command(),
         "commit": crate::run::environment::commit(),
-        "options": redaction::options(&args.run), "cells": cells,
+        "options": redaction::options(&args.run), "held": held, "cells": cells,
     });
     output.write("durability.json", &pretty(&json))?;
     let copies = match args.run.brokers {
@@ -340,11 +370,16 @@ fn report(args: &DurabilityArgs, cells: &[Cell], output: &Output) -> Result<(), 
     );
     let body = format!(
         "<h1>loadgen durability</h1><p class=\"lead\">Performance and data loss for each durability \
-         setting. Latencies are in ms.</p>{}<p>{notes}</p>",
-        html::table(&head, &rows)
+         setting. Latencies are in ms.</p>{}<p>{notes}</p>{}",
+        html::table(&head, &rows),
+        html::list(&remarks)
     );
     output.write("report.html", &html::page("loadgen durability", &body))?;
-    let text = format!("### loadgen durability\n\n{}\n{notes}\n", markdown::table(&head, &rows));
+    let text = format!(
+        "### loadgen durability\n\n{}\n{notes}\n\n{}",
+        markdown::table(&head, &rows),
+        markdown::list(&remarks)
+    );
     output.write("report.md", &text)?;
     crate::report::output::show(&text, output.dir());
     Ok(())

@@ -2,11 +2,12 @@
 
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::batch;
-use crate::numbers::{figure, records, thousands};
 use crate::options::args::Args;
 use crate::options::flags::Variant;
 use crate::options::{applicability, faults};
 use crate::report::charts::escape;
+use crate::report::experiment::caveats;
+use crate::report::experiment::measures::Measure;
 use crate::report::multi_run::{NamedRun, overlay_charts};
 use crate::report::output::Output;
 use crate::report::{html, markdown, summary};
@@ -155,14 +156,14 @@ fn report(runs: &[NamedRun], output: &Output) -> Result<(), Failure> {
         vec![
             name.clone(),
             client_id.unwrap_or_default().to_owned(),
-            thousands(result.throughput.acknowledged_per_s),
-            figure(result.latency.produce.p50_ms),
-            figure(result.latency.produce.p99_ms),
-            figure(result.latency.end_to_end.p99_ms),
-            records(result.max_lag()),
+            Measure::Acknowledged.show(result),
+            Measure::Produce("p50").show(result),
+            Measure::Produce("p99").show(result),
+            Measure::EndToEnd("p99").show(result),
+            Measure::MaxLag.show(result),
             seconds(result.throttle.produce),
             seconds(result.throttle.fetch),
-            summary::verdict(result).to_owned(),
+            caveats::verdict(result),
         ]
     };
     let rows: Vec<Vec<String>> = runs.iter().map(row).collect();
@@ -172,15 +173,18 @@ fn report(runs: &[NamedRun], output: &Output) -> Result<(), Failure> {
     for (number, run) in (1..).zip(runs) {
         note.extend(summary::cold_reads(&run.result).map(|text| format!(" Load {number}: {text}")));
     }
+    let named = (1..).zip(runs).map(|(number, run)| (format!("load-{number}"), &run.result));
+    let notes = [batch::warnings(), caveats::grouped_notes(&named.collect::<Vec<_>>())].concat();
     let body = format!(
-        "<h1>{} concurrent workloads</h1><p class=\"lead\">{}</p>{}<p>{note}</p>{}",
+        "<h1>{} concurrent workloads</h1><p class=\"lead\">{}</p>{}<p>{note}</p>{}{}",
         runs.len(),
         escape(&summary::cluster(&runs[0].result)),
         html::table(&HEAD, &rows),
+        html::list(&notes),
         overlay_charts(runs)
     );
     output.write("report.html", &html::page("loadgen: concurrent workloads", &body))?;
-    let text = format!("{}\n{note}\n", markdown::table(&HEAD, &rows));
+    let text = format!("{}\n{note}\n\n{}", markdown::table(&HEAD, &rows), markdown::list(&notes));
     output.write("report.md", &text)?;
     crate::report::output::show(&text, output.dir());
     Ok(())

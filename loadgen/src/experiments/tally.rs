@@ -1,7 +1,7 @@
 //! Counts how the runs of the two sides of a comparison ended, including the excluded ones.
 
 use crate::exit::ExitStatus;
-use crate::verdict::result::{Outcome, RunResult};
+use crate::verdict::result::{Outcome, OwnLimit, RunResult};
 
 const SIGNIFICANT: f64 = 0.05;
 
@@ -36,8 +36,11 @@ impl Tally {
             return;
         }
         self.measured[side] += 1;
+        let is_own_lag = run.own_limit == Some(OwnLimit::ConsumerCpu);
         self.fell_behind[side] += u32::from(
-            is_gone || run.cluster_fell_behind() || run.open_loop && run.has_growing_lag(),
+            is_gone
+                || run.cluster_fell_behind()
+                || run.open_loop && run.has_growing_lag() && !is_own_lag,
         );
         self.failed_verification[side] += u32::from(run.has_failed_verification());
     }

@@ -11,7 +11,7 @@ use crate::load::schedule::Profile;
 use crate::options::args::{Args, GroupProtocol};
 use crate::options::flags::{self, Values, Variant};
 use crate::options::given::{is_given, is_typed};
-use crate::terminal::status;
+use crate::terminal::warn;
 use serde_json::Value;
 
 /// The part of a command that an option configures.
@@ -261,12 +261,12 @@ fn refusal(name: &str, why: &str) -> Failure {
 }
 
 fn note(name: &str, why: &str) {
-    status!("loadgen: --{name} from a file cannot be applied, and the run continues: {why}");
+    warn(format!("--{name} from a file cannot be applied, and the run continues: {why}"));
 }
 
 /// Warns of a flag that has no effect.
 pub(crate) fn ignored(name: &str, why: &str) {
-    status!("loadgen: --{name} has no effect, and the run continues: {why}");
+    warn(format!("--{name} has no effect, and the run continues: {why}"));
 }
 
 /// Warns of an option that the command does not apply, if the user passed it as a flag or a file

@@ -670,7 +670,11 @@ impl Args {
     pub(crate) fn scrambles_envelopes(&self) -> bool {
         let by_broker = self.topic_config.iter().any(|one| one.starts_with("compression.type="));
         let is_compressed = by_broker || self.compression_type != Compression::None;
-        is_compressed && self.payload == PayloadKind::Random && self.compressibility == 0.0
+        is_compressed && self.has_incompressible_values()
+    }
+
+    pub(crate) fn has_incompressible_values(&self) -> bool {
+        self.payload == PayloadKind::Random && self.compressibility == 0.0
     }
 
     /// Checks that the `--payload` file and the `--broker-pid` processes exist, which parsing does

@@ -31,8 +31,13 @@ thead{display:table-header-group}tr{break-inside:avoid}details::details-content{
 
 /// Wraps `body` in a complete HTML page.
 pub(crate) fn page(title: &str, body: &str) -> String {
+    styled_page(title, "", body)
+}
+
+/// Wraps `body` in a complete HTML page with additional CSS.
+pub(crate) fn styled_page(title: &str, style: &str, body: &str) -> String {
     format!(
-        "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width,initial-scale=1\"><title>{}</title><style>{STYLE}</style></head><body>{body}</body></html>\n",
+        "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width,initial-scale=1\"><title>{}</title><style>{STYLE}{style}</style></head><body>{body}</body></html>\n",
         escape(title)
     )
 }
@@ -48,6 +53,12 @@ pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
         out += "</tr>";
     }
     out + "</tbody></table></div>"
+}
+
+/// Renders a bulleted list.
+pub(crate) fn list(items: &[String]) -> String {
+    let items: String = items.iter().map(|item| format!("<li>{}</li>", escape(item))).collect();
+    format!("<ul>{items}</ul>")
 }
 
 /// Renders the headline figures, given as (name, value).

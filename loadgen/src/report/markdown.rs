@@ -41,6 +41,11 @@ pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     out
 }
 
+/// Renders a bulleted list, and escapes every item.
+pub(crate) fn list(items: &[String]) -> String {
+    items.iter().map(|item| format!("- {}\n", escape(item))).collect()
+}
+
 /// The main results of a run, as (metric, value) rows.
 fn rows(result: &RunResult) -> Vec<Vec<String>> {
     let latency = &result.latency;

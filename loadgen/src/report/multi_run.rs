@@ -3,7 +3,9 @@
 use super::charts::{Chart, Line, Scale, escape, lines};
 use super::{html, summary};
 use crate::exit::{ExitStatus, Failure};
-use crate::numbers::{figure, thousands};
+use crate::numbers::figure;
+use crate::report::experiment::caveats;
+use crate::report::experiment::measures::Measure;
 use crate::report::output::Output;
 use crate::terminal::print_line;
 use crate::verdict::result::{RunResult, Sample};
@@ -24,16 +26,23 @@ pub(crate) fn overlay(dirs: &[PathBuf], output: Option<&Path>) -> Result<ExitSta
     }
     let output = Output::create(output, "report")?;
     let body = format!(
-        "<h1>{} runs</h1>{}{}{}<p>One run is one sample. Use loadgen compare to test whether two \
+        "<h1>{} runs</h1>{}{}{}{}<p>One run is one sample. Use loadgen compare to test whether two \
          systems differ.</p>",
         runs.len(),
         runs.iter().map(description).collect::<String>(),
         html::table(&HEAD, &runs.iter().map(row).collect::<Vec<_>>()),
+        html::list(&notes(&runs)),
         overlay_charts(&runs)
     );
     output.write("report.html", &html::page("loadgen: overlay of runs", &body))?;
     print_line(&format!("report: {}/report.html", output.dir().display()));
     Ok(ExitStatus::Success)
+}
+
+/// The findings and notes of the runs' own reports.
+fn notes(runs: &[NamedRun]) -> Vec<String> {
+    let named: Vec<_> = runs.iter().map(|run| (run.name.clone(), &run.result)).collect();
+    caveats::grouped_notes(&named)
 }
 
 /// Draws the latency curves and timelines of several runs in shared charts.
@@ -88,12 +97,12 @@ fn row(run: &NamedRun) -> Vec<String> {
     let cost = result.resources.broker.as_ref().and_then(|used| used.cpu_s_per_million_records);
     vec![
         name.clone(),
-        summary::verdict(result).to_owned(),
-        thousands(result.throughput.acknowledged_per_s),
-        figure(result.latency.produce.p50_ms),
-        figure(result.latency.produce.p99_ms),
-        figure(result.latency.end_to_end.p50_ms),
-        figure(result.latency.end_to_end.p99_ms),
+        caveats::verdict(result),
+        Measure::Acknowledged.show(result),
+        Measure::Produce("p50").show(result),
+        Measure::Produce("p99").show(result),
+        Measure::EndToEnd("p50").show(result),
+        Measure::EndToEnd("p99").show(result),
         figure(cost),
     ]
 }

@@ -175,6 +175,12 @@ impl ProxiedPorts {
     }
 }
 
+/// The default replication factor and `min.insync.replicas` of an embedded cluster.
+pub(crate) fn default_replication(brokers: usize) -> (usize, usize) {
+    let factor = brokers.min(REPLICATION_FACTOR_MAX);
+    (factor, factor / 2 + 1)
+}
+
 /// The settings that make each broker a combined node of the cluster. A single broker needs none.
 fn settings_of_each(
     count: usize,
@@ -190,17 +196,14 @@ fn settings_of_each(
     let servers: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     // The brokers share this machine's CPUs.
     let shards = (runtime::thread::cpus().len() / count).max(1);
-    let replication_factor = count.min(REPLICATION_FACTOR_MAX);
+    let (replication_factor, in_sync) = default_replication(count);
     let of = |(at, port): (usize, &u16)| {
         let settings = [
             ("process.roles", "broker,controller".to_owned()),
             ("node.id", (at + 1).to_string()),
             ("controller.quorum.bootstrap.servers", servers.join(",")),
             ("default.replication.factor", replication_factor.to_string()),
-            (
-                "min.insync.replicas",
-                (replication_factor / 2 + 1).min(replication_factor).to_string(),
-            ),
+            ("min.insync.replicas", in_sync.to_string()),
             ("weir.shards", shards.to_string()),
         ];
         let own = settings.into_iter().flat_map(|(name, value)| [format!("--{name}"), value]);

@@ -38,7 +38,7 @@ fn search_and_sweep_write_reports_and_invalid_experiments_are_rejected() {
     let page = std::fs::read_to_string(dir.path().join("sweep/report.html")).unwrap();
     assert!(
         page.contains("<svg") && page.contains("acks=all"),
-        "the charts have a line per option value"
+        "the charts name each option value"
     );
     // An invalid value is reported before the first run.
     let (code, text) = run("sweep --vary partitions=1,none --rate 300", "bad");
@@ -156,6 +156,8 @@ fn a_dry_run_shows_the_options_that_take_effect() {
         ("search|--scenario|shared.toml|--from|70", "--rate=70"),
         ("sweep|--vary|key=none,fixed|--key-size|8", "key=fixed"),
         ("sweep|--vary|num-records=10,20", "0s of warm-up, measured until 20 records"),
+        ("sweep|--vary|partitions=1,12", "Held: --producers="),
+        ("compare|--producers 3|", "Held: --consumers=1"),
         ("compare|--scenario small.toml|", "--record-size=50"),
         ("compare|--key fixed|--key sequential|--tombstones|0.5", "--key=sequential"),
         ("mix|--load|--rate 7|--load|--fault kill@1s", "2 loads"),

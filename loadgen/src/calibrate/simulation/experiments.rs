@@ -57,6 +57,8 @@ fn sweep_shows_the_consumed_rate_and_the_runs_whose_consumers_fell_behind() {
     let points = &ended.file("sweep.json")["points"];
     assert_eq!([&points[0]["verdict"], &points[1]["verdict"]], ["fine", "INVALID RUN"]);
     assert!(points[1]["consumed_per_s"].as_f64().is_some_and(|rate| rate < 120.0), "{points}");
+    assert!(ended.text("report.md").contains("(rate=50) kept up"));
+    assert_eq!(ended.runs[0].0["seed"], ended.runs[1].0["seed"]);
     check_runs(&ended, &scenario, &[slow_fetches()]);
 }
 
@@ -93,6 +95,12 @@ fn compare_reports_a_tail_regression_that_upper_bounds_prove() {
         "the ledgers show a regression"
     );
     assert_eq!((verdict_of(&ended, "produce p99 ms"), ended.exit_code), ("B worse".into(), 6));
+    let page = ended.text("report.html");
+    let (start, charts) = page.split_once("<svg").unwrap();
+    for fact in ["<h1>B is a regression", &server(1), "500 records/s"] {
+        assert!(start.contains(fact), "{fact}: {start}");
+    }
+    assert!(charts.contains("Maximum lag") && charts.contains("\"b-06/report.html#histogram"));
 }
 
 #[test]
@@ -100,4 +108,5 @@ fn compare_is_inconclusive_if_loadgens_own_delay_can_hide_a_regression() {
     let stall = Some((Stalled::All, Period::once(0.7, 0.06)));
     let (ended, _) = compare(&[plain_cluster(), Cluster { stall, ..plain_cluster() }]);
     assert_eq!((verdict_of(&ended, "produce p99 ms"), ended.exit_code), ("unknown".into(), 7));
+    assert!(ended.text("report.md").contains("**The comparison is inconclusive"));
 }

@@ -4,6 +4,8 @@ use super::folders::Run;
 use super::readme;
 use crate::numbers::{counted, figure, thousands};
 use crate::report::charts::escape;
+use crate::report::experiment::caveats;
+use crate::report::experiment::measures::Measure;
 use crate::report::{html, summary};
 use std::collections::BTreeSet;
 
@@ -50,14 +52,14 @@ fn row(Run { folder, result }: &Run) -> String {
         lost if lost > 0 && !result.faults.is_empty() => {
             format!("{} lost after an injected fault", thousands(lost as f64))
         }
-        _ => summary::verdict(result).to_owned(),
+        _ => caveats::verdict(result),
     };
     let broker = result.resources.broker.as_ref();
     let cells = [
         escape(&verdict),
-        thousands(result.throughput.acknowledged_per_s),
-        figure(result.latency.produce.p99_ms),
-        figure(result.latency.end_to_end.p99_ms),
+        escape(&Measure::Acknowledged.show(result)),
+        escape(&Measure::Produce("p99").show(result)),
+        escape(&Measure::EndToEnd("p99").show(result)),
         figure(broker.and_then(|used| used.cpu_s_per_million_records)),
     ];
     format!(

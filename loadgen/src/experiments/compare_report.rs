@@ -1,0 +1,257 @@
+//! The conclusion and the files of a comparison.
+
+use crate::exit::{ExitStatus, Failure};
+use crate::experiments::batch;
+use crate::experiments::differences::{BETTER, Compared, ROUNDS_MIN, SIGNIFICANT, UNKNOWN, WORSE};
+use crate::experiments::held::Held;
+use crate::experiments::tally::Tally;
+use crate::numbers::{counted, rounded};
+use crate::report::charts::{Chart, Line, Scale, lines};
+use crate::report::experiment::charts::{self, Axis};
+use crate::report::experiment::document::{Conclusion, Document};
+use crate::report::experiment::measures::Measure;
+use crate::report::experiment::point::{Point, main_latency};
+use crate::report::output::{Output, pretty};
+use crate::report::{html, markdown};
+use crate::verdict::result::{RunResult, Sample};
+
+const HEAD: [&str; 8] = ["", "A", "B", "B/A", "95 %", "A/A", "p (Holm)", ""];
+
+pub(super) struct Comparison {
+    /// The arguments that define A and B, without secrets.
+    pub(super) flags: [String; 2],
+    pub(super) tolerance_percent: f64,
+    /// The number of valid rounds.
+    pub(super) rounds: usize,
+    pub(super) held: Held,
+    pub(super) points: [Point; 2],
+    pub(super) tally: Tally,
+    pub(super) compared: Vec<Compared>,
+    pub(super) ending: ExitStatus,
+}
+
+impl Comparison {
+    pub(super) fn write(&self, output: &Output) -> Result<(), Failure> {
+        let conclusion = self.conclusion();
+        let differ = self.first_runs().map(|(a, b)| differences(a, b)).unwrap_or_default();
+        let json = serde_json::json!({
+            "format": "weir-loadgen-compare", "format_version": 1,
+            "command": crate::run::environment::command(),
+            "commit": crate::run::environment::commit(),
+            "a": self.flags[0], "b": self.flags[1], "rounds": self.rounds,
+            "differences": differ, "rounds_left_out": self.rounds_left_out(),
+            "invalid_runs": self.tally.invalid_runs(), "runs": self.tally,
+            "compared": self.compared, "conclusion": conclusion, "held": self.held,
+            "sides": self.points.each_ref().map(Point::json),
+        });
+        output.write("compare.json", &pretty(&json))?;
+        let flags = self.flags.iter().map(|flags| match flags.trim() {
+            "" => "no additional flags".to_owned(),
+            flags => flags.to_owned(),
+        });
+        let document = Document {
+            title: "loadgen compare",
+            conclusion: &conclusion,
+            facts: ["A", "B"].into_iter().zip(flags).chain(self.held.facts()).collect(),
+            points: &self.points,
+            notes: self.notes(&differ),
+        };
+        let (rows, names) = (self.rows(), self.points.each_ref().map(|side| side.name.clone()));
+        let page = format!(
+            "{}<h2>Differences</h2>{}<div class=\"charts\">{}</div>",
+            charts::all(&[Axis { name: "", values: &names }], &self.points),
+            html::table(&HEAD, &rows),
+            self.typical_runs()
+        );
+        document.write(&page, &markdown::table(&HEAD, &rows), output)
+    }
+
+    fn first_runs(&self) -> Option<(&RunResult, &RunResult)> {
+        let [a, b] = self.points.each_ref().map(|side| side.counted().next());
+        Some((&a?.result, &b?.result))
+    }
+
+    fn rounds_left_out(&self) -> usize {
+        self.points[0].runs.len() - self.rounds
+    }
+
+    /// The metrics of the cluster that have this verdict.
+    fn with_verdict(&self, verdict: &str) -> Vec<&Compared> {
+        self.compared.iter().filter(|row| !row.informational && row.verdict == verdict).collect()
+    }
+
+    /// The exit status in words, and whether it is good.
+    fn headline(&self) -> (String, Option<bool>) {
+        let [is_better, is_worse] = [BETTER, WORSE].map(|of| !self.with_verdict(of).is_empty());
+        let bad = |text: &str| (text.to_owned(), Some(false));
+        let open = |why: &str| (format!("The comparison is inconclusive, because {why}."), None);
+        // A side that did not carry its load is no good result, even if the other one was worse.
+        let good = |text: &str| match self.points[1].failure() {
+            None => (format!("{text}."), Some(true)),
+            Some(caveat) => (format!("{text}, but B has a caveat: {}.", caveat.label()), None),
+        };
+        let tolerance = format!("the tolerance of {} %", self.tolerance_percent);
+        match self.ending {
+            ExitStatus::RecordsLostOrRepeated => {
+                bad("Records were lost, duplicated, reordered or corrupt.")
+            }
+            ExitStatus::Regression if self.compared.iter().any(|row| row.regression) => {
+                bad(&format!("B is a regression: it is worse than A by more than {tolerance}."))
+            }
+            ExitStatus::Regression => bad("B is a regression: it fell behind more often than A."),
+            ExitStatus::Interrupted => open("it was interrupted"),
+            _ if self.rounds == 0 => open("no round had two valid runs"),
+            _ if self.rounds < ROUNDS_MIN as usize => open(&format!(
+                "it has {} of the {ROUNDS_MIN} valid rounds that it needs",
+                self.rounds
+            )),
+            _ if self.tally.ending().is_some() => {
+                open("B fell behind more often, perhaps by chance")
+            }
+            ExitStatus::Inconclusive => open("some figures are only bounds"),
+            _ if is_worse => {
+                let gain = if is_better { "partly better and partly " } else { "" };
+                (format!("B is {gain}worse than A, but not clearly beyond {tolerance}."), None)
+            }
+            _ if is_better => good("B is better than A"),
+            _ => good("A and B show no significant difference"),
+        }
+    }
+
+    fn conclusion(&self) -> Conclusion {
+        let (headline, is_good) = self.headline();
+        let mut details = self.tally.findings();
+        let figures = |row: &&Compared| {
+            let ([a, b], (_, unit)) =
+                (row.bounds.map(|of| of.mark()), row.measure.title_and_unit());
+            let (a, b) = (format!("{a}{}", rounded(row.a)), format!("{b}{}", rounded(row.b)));
+            match row.metric.strip_suffix(" ms") {
+                Some(name) => format!("{name} ({b} {unit} against {a})"),
+                None => format!("{} ({b} against {a})", row.metric),
+            }
+        };
+        for (verdict, start, end) in [
+            (WORSE, "B is worse in", ""),
+            (BETTER, "B is better in", ""),
+            (
+                UNKNOWN,
+                "loadgen's own limits or missing records could hide a regression in",
+                " Give loadgen an idle machine or --agents, or lower the rate.",
+            ),
+        ] {
+            let rows: Vec<String> = self.with_verdict(verdict).iter().map(figures).collect();
+            details
+                .extend((!rows.is_empty()).then(|| format!("{start} {}.{end}", rows.join(", "))));
+        }
+        for side in self.points.iter().filter(|side| !side.caveats().is_empty()) {
+            details.push(format!("Caveats of {}: {}.", side.name, side.caveat_labels()));
+        }
+        if self.first_runs().is_some_and(|(a, b)| durability(a) != durability(b)) {
+            let text = "A AND B HAVE DIFFERENT DURABILITY GUARANTEES, so they are not directly comparable.";
+            details.push(text.to_owned());
+        }
+        details.extend(batch::warnings());
+        Conclusion { headline, details, is_good }
+    }
+
+    fn notes(&self, differ: &[String]) -> Vec<String> {
+        let mut notes = vec![format!(
+            "The comparison has {} (--rounds), interleaved A B B A. A difference is significant if \
+             the confidence interval excludes 1 and p < {SIGNIFICANT} after Holm's correction. A/A \
+             compares A's odd and even runs to show the noise.",
+            counted(self.rounds as f64, "valid round")
+        )];
+        notes.push(if differ.is_empty() {
+            "A and B have the same options and settings, so every difference is noise.".to_owned()
+        } else {
+            format!("A and B differ in: {}.", differ.join("; "))
+        });
+        if self.rounds_left_out() > 0 {
+            let rounds = counted(self.rounds_left_out() as f64, "more round");
+            notes.push(format!("The figures exclude {rounds} with an invalid run."));
+        }
+        notes
+    }
+
+    fn rows(&self) -> Vec<Vec<String>> {
+        const INFORMATIONAL: &str = "for information";
+        let row = |row: &Compared| {
+            vec![
+                row.metric.clone(),
+                format!("{}{}", row.bounds[0].mark(), row.measure.digits(row.a)),
+                format!("{}{}", row.bounds[1].mark(), row.measure.digits(row.b)),
+                format!("{:.3}", row.ratio),
+                format!("{:.3} to {:.3}", row.low, row.high),
+                format!("{:.3}", row.noise),
+                format!("{:.3}", row.p),
+                match row.verdict.as_str() {
+                    _ if row.informational => INFORMATIONAL.to_owned(),
+                    verdict if row.regression => format!("{verdict} (regression)"),
+                    "~" => "not significant".to_owned(),
+                    verdict => verdict.to_owned(),
+                },
+            ]
+        };
+        let [a, b] =
+            self.points.each_ref().map(|of| Measure::MaxLag.cell(of.median(Measure::MaxLag)));
+        let lag = ["max lag records", &a, &b, "", "", "", "", INFORMATIONAL].map(str::to_owned);
+        self.compared.iter().map(row).chain([lag.to_vec()]).collect()
+    }
+
+    /// Charts the latency distribution and the lag over time of each side's median run.
+    fn typical_runs(&self) -> String {
+        let draw = |chart: Chart<'_>, measure, of: &dyn Fn(&RunResult) -> Vec<(f64, f64)>| {
+            let line = |side: &Point| {
+                let run = side.typical_run(measure).filter(|run| run.is_counted)?;
+                Some(Line::new(format!("{} ({})", side.name, run.directory), of(&run.result)))
+            };
+            let drawn: Vec<Line> = self.points.iter().filter_map(line).collect();
+            match drawn.iter().all(|line| line.points.is_empty()) {
+                true => String::new(),
+                false => format!("<div>{}</div>", lines(&chart, &drawn)),
+            }
+        };
+        let latency = main_latency(&self.points);
+        let is_produce = matches!(latency, Measure::Produce(_));
+        let kind = if is_produce { "Produce" } else { "End-to-end" };
+        let title = format!("{kind} latency of the median runs");
+        let mut percentiles = Chart::new(&title, "percentile", "ms (log)");
+        (percentiles.x_scale, percentiles.y_scale) = (Scale::Percentile, Scale::Log);
+        let curve = |RunResult { latency, .. }: &RunResult| {
+            let found = if is_produce { &latency.produce } else { &latency.end_to_end };
+            // The minimum would take most of the logarithmic axis.
+            found.reliable_curve().into_iter().filter(|(percentile, _)| *percentile > 0.0).collect()
+        };
+        let mut timeline = Chart::new("Sampled lag of the median runs", "seconds", "records");
+        timeline.x_scale = Scale::Exact;
+        let lag = |run: &RunResult| {
+            let point = |of: &Sample| Some((of.at_s, *of.lag_records.iter().max()? as f64));
+            run.series.iter().filter(|sample| sample.at_s >= 0.0).filter_map(point).collect()
+        };
+        draw(percentiles, latency, &curve) + &draw(timeline, Measure::MaxLag, &lag)
+    }
+}
+
+/// The settings that decide which failures an acknowledged record survives.
+fn durability(run: &RunResult) -> impl PartialEq {
+    let settings = ["flush.messages", "flush.ms", "weir.durability"];
+    let settings = settings.map(|name| run.topic_settings.get(name).cloned().unwrap_or_default());
+    (run.option("acks"), run.cluster.replication_factor, settings)
+}
+
+/// Lists the options and topic settings in which the two sides differ.
+fn differences(a: &RunResult, b: &RunResult) -> Vec<String> {
+    let mut lines = Vec::new();
+    for name in a.options.keys().filter(|name| *name != "seed") {
+        if a.option(name) != b.option(name) {
+            lines.push(format!("{name}: {} against {}", a.option(name), b.option(name)));
+        }
+    }
+    for (name, value) in &a.topic_settings {
+        let other = b.topic_settings.get(name).map_or("(unknown)", String::as_str);
+        if other != value {
+            lines.push(format!("topic setting {name}: {value} versus {other}"));
+        }
+    }
+    lines
+}

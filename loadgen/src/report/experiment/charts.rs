@@ -1,0 +1,294 @@
+//! Bars, curves and heat maps of an experiment's points. Each mark links to a run's histogram.
+
+use super::caveats::{self, Caveat};
+use super::measures::{Measure, Reading};
+use super::point::{Point, main_latency, size_measures};
+use crate::report::charts::escape;
+use std::fmt::Write as _;
+
+/// The width of a chart, of which three fit side by side.
+const WIDTH: f64 = 384.0;
+/// The height of a chart's title.
+const TOP: f64 = 26.0;
+const CHARACTER_WIDTH: f64 = 7.0;
+const LABEL_WIDTH_MAX: f64 = 140.0;
+const ROW_HEIGHT: f64 = 34.0;
+/// Curves and heat maps are logarithmic if their values span more than this factor.
+const LINEAR_SPAN_MAX: f64 = 50.0;
+
+/// A varied setting and its values.
+#[derive(Clone, Copy)]
+pub(crate) struct Axis<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) values: &'a [String],
+}
+
+/// Draws one chart for each figure, with throughput, latency and lag in the first row. `points` has
+/// every combination of the values of `axes`, and the last axis changes fastest.
+pub(crate) fn all(axes: &[Axis<'_>], points: &[Point]) -> String {
+    use Measure::{Acknowledged, BrokerCpu, Consumed, EndToEnd, MaxLag, Produce};
+    let first = [Acknowledged, main_latency(points), MaxLag];
+    let mut others = size_measures(points);
+    others.extend(points.iter().any(|point| point.failure().is_some()).then_some(Consumed));
+    others.extend([EndToEnd("p50"), EndToEnd("p99"), Produce("p99"), BrokerCpu]);
+    others.retain(|of| !first.contains(of) && points.iter().any(|one| one.median(*of).is_some()));
+    let varied: Vec<_> = axes.iter().copied().filter(|axis| axis.values.len() > 1).collect();
+    let draw = |measure| {
+        let plot = Plot { measure, points };
+        match varied[..] {
+            [] => plot.bars(axes[0]),
+            [axis] if is_rising(axis.values) => plot.curve(axis),
+            [axis] => plot.bars(axis),
+            [rows, columns, ref panels @ ..] => plot.heat_maps(rows, columns, panels),
+        }
+    };
+    let charts: String = first.into_iter().chain(others).map(draw).collect();
+    format!("{}<div class=\"charts\">{charts}</div>", legend(points, varied.len() > 1))
+}
+
+/// Whether the values are at least three numbers in ascending order, which a curve can connect.
+fn is_rising(values: &[String]) -> bool {
+    let numbers: Option<Vec<f64>> = values.iter().map(|text| crate::load::number(text)).collect();
+    numbers.is_some_and(|numbers| numbers.len() > 2 && numbers.is_sorted())
+}
+
+/// The CSS class of a mark, and the sign after its value for readers who cannot see the colour.
+fn style(is_valid: bool, has_failed: bool) -> (&'static str, &'static str) {
+    match (is_valid, has_failed) {
+        (false, _) => ("void", " ×"),
+        (true, true) => ("failed", " !"),
+        (true, false) => ("passed", ""),
+    }
+}
+
+fn legend(points: &[Point], has_heat_maps: bool) -> String {
+    let valid = points.iter().filter(|point| point.is_valid());
+    let mut failures: Vec<_> = valid.filter_map(Point::failure).map(Caveat::label).collect();
+    failures.sort_unstable();
+    failures.dedup();
+    let mut out =
+        "<p class=\"legend\"><span>Each value links to its run's latency histogram.</span>"
+            .to_owned();
+    if has_heat_maps {
+        out += "<span>A stronger colour is a higher value.</span>";
+    }
+    if !failures.is_empty() {
+        let _ = write!(out, "<span><i class=\"failed\"></i>! {}</span>", failures.join(", or "));
+    }
+    if points.iter().flat_map(|point| &point.runs).any(|run| !run.is_counted) {
+        out += "<span><i class=\"void\"></i>× invalid or not counted</span>";
+    }
+    if points.iter().any(|point| point.runs.len() > 1) {
+        out += "<span>Values are medians, and small dots are single runs.</span>";
+    }
+    out + "</p>"
+}
+
+fn text(class: &str, x: f64, y: f64, content: &str) -> String {
+    format!("<text class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\">{}</text>", escape(content))
+}
+
+/// Shortens a label to a width. It keeps the end, where values such as `KEY=VALUE` differ.
+fn fit(label: &str, width: f64) -> String {
+    match label.chars().count().saturating_sub((width / CHARACTER_WIDTH) as usize) {
+        0 => label.to_owned(),
+        excess => std::iter::once('…').chain(label.chars().skip(excess + 1)).collect(),
+    }
+}
+
+fn width_of(labels: impl IntoIterator<Item = impl AsRef<str>>) -> f64 {
+    let longest = labels.into_iter().map(|label| label.as_ref().chars().count()).max();
+    (longest.unwrap_or(0) as f64 * CHARACTER_WIDTH).min(LABEL_WIDTH_MAX)
+}
+
+/// Maps values to the range from 0 to 1. A linear scale starts at 0, so that noise looks small.
+struct Scale {
+    highest: f64,
+    /// The start of a logarithmic scale.
+    log_from: Option<f64>,
+}
+
+impl Scale {
+    fn at(&self, value: f64) -> f64 {
+        let share = match self.log_from {
+            Some(from) => (value / from).ln() / (self.highest / from).ln(),
+            None => value / self.highest,
+        };
+        share.clamp(0.0, 1.0)
+    }
+}
+
+/// One figure of all points.
+struct Plot<'p> {
+    measure: Measure,
+    points: &'p [Point],
+}
+
+impl Plot<'_> {
+    /// The scale of the valid points, which an invalid one must not flatten.
+    fn scale(&self) -> Scale {
+        let has_valid = self.points.iter().any(Point::is_valid);
+        let points = self.points.iter().filter(|point| point.is_valid() == has_valid);
+        let values = points.flat_map(|point| point.readings(self.measure)).map(|one| one.value);
+        let values: Vec<f64> = values.filter(|value| *value > 0.0).collect();
+        let highest = values.iter().copied().reduce(f64::max).unwrap_or(1.0);
+        let lowest = values.iter().copied().fold(highest, f64::min);
+        Scale { highest, log_from: (highest > lowest * LINEAR_SPAN_MAX).then_some(lowest / 2.0) }
+    }
+
+    fn share(&self, point: &Point, scale: &Scale) -> Option<f64> {
+        point.median(self.measure).map(|reading| scale.at(reading.value))
+    }
+
+    fn value(&self, point: &Point) -> String {
+        let (_, sign) = style(point.is_valid(), point.failure().is_some());
+        match point.median(self.measure) {
+            _ if point.runs.is_empty() => "not run".to_owned(),
+            None => "unknown".to_owned(),
+            Some(reading) => reading.brief().replace(">=", "≥").replace("<=", "≤") + sign,
+        }
+    }
+
+    /// The width that every value needs.
+    fn value_width(&self) -> f64 {
+        width_of(self.points.iter().map(|point| self.value(point))) + 8.0
+    }
+
+    fn tooltip(&self, name: &str, reading: Option<Reading>, caveats: &str) -> String {
+        let value = reading.map_or("unknown".to_owned(), |one| self.measure.phrase(one));
+        format!("<title>{}</title>", escape(format!("{name}: {value}\n{caveats}").trim_end()))
+    }
+
+    /// Wraps the shapes of a point in the link to its typical run.
+    fn link(&self, point: &Point, shapes: &str) -> String {
+        let Some(run) = point.typical_run(self.measure) else {
+            return format!("<g class=\"void\">{shapes}</g>");
+        };
+        let reading = point.median(self.measure);
+        let (class, _) = style(point.is_valid() && reading.is_some(), point.failure().is_some());
+        let title = self.tooltip(&point.name, reading, &point.caveat_labels());
+        format!("<a class=\"{class}\" href=\"{}\">{title}{shapes}</a>", run.histogram_url())
+    }
+
+    /// One dot for each run of a repeated point, at the position that `place` gives its value.
+    fn dots(&self, point: &Point, place: impl Fn(f64) -> (f64, f64)) -> String {
+        let mut out = String::new();
+        for (name, run) in point.named_runs().filter(|_| point.runs.len() > 1) {
+            let Some(reading) = self.measure.of(&run.result) else { continue };
+            let has_failed = Caveat::all_of(&run.result).into_iter().any(Caveat::is_failure);
+            let ((class, _), (x, y)) = (style(run.is_counted, has_failed), place(reading.value));
+            let _ = write!(
+                out,
+                "<a class=\"{class}\" href=\"{}\">{}<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\"/></a>",
+                run.histogram_url(),
+                self.tooltip(&name, Some(reading), &caveats::verdict(&run.result))
+            );
+        }
+        out
+    }
+
+    fn svg(&self, kind: &str, (width, height): (f64, f64), scale: &Scale, body: &str) -> String {
+        let (title, unit) = self.measure.title_and_unit();
+        let log = if scale.log_from.is_some() { ", log scale" } else { "" };
+        format!(
+            "<svg class=\"{kind}\" style=\"width:{width:.0}px\" viewBox=\"0 0 {width:.0} {height:.0}\" \
+             role=\"group\" aria-label=\"{title}\"><text y=\"14\"><tspan class=\"title\">{title}</tspan>\
+             <tspan dx=\"8\">{unit}{log}</tspan></text>{body}</svg>"
+        )
+    }
+
+    fn bars(&self, axis: Axis<'_>) -> String {
+        let scale = Scale { log_from: None, ..self.scale() };
+        let left = width_of(axis.values) + 10.0;
+        let span = WIDTH - left - self.value_width() - 6.0;
+        let mut body = text("start", 0.0, TOP + 8.0, axis.name);
+        let mut y = if axis.name.is_empty() { TOP } else { TOP + 16.0 };
+        for (label, point) in axis.values.iter().zip(self.points) {
+            let length = self.share(point, &scale).map_or(0.0, |share| (share * span).max(1.0));
+            let bar = format!("<rect x=\"{left}\" y=\"{y}\" width=\"{length:.1}\" height=\"22\"/>");
+            let value = text("value", left + length + 6.0, y + 15.0, &self.value(point));
+            body += &text("end", left - 8.0, y + 15.0, &fit(label, LABEL_WIDTH_MAX));
+            body += &self.link(point, &(bar + &value));
+            body += &self.dots(point, |value| (left + scale.at(value) * span, y + 25.0));
+            y += ROW_HEIGHT + 4.0;
+        }
+        self.svg("bars", (WIDTH, y), &scale, &body)
+    }
+
+    /// Draws the values at even distances, because sweeps usually multiply a setting in each step.
+    fn curve(&self, axis: Axis<'_>) -> String {
+        let (scale, count, bottom) = (self.scale(), self.points.len() as f64, 176.0);
+        let step = (WIDTH / count).max(self.value_width()).max(width_of(axis.values) + 8.0);
+        let height = |share: f64| bottom - share * (bottom - TOP - 22.0);
+        let (mut path, mut marks, mut is_connected) = (String::new(), String::new(), false);
+        for (at, (label, point)) in axis.values.iter().zip(self.points).enumerate() {
+            let share = self.share(point, &scale);
+            let (x, y) = ((at as f64 + 0.5) * step, height(share.unwrap_or(0.0)));
+            let is_on_curve = share.is_some() && point.is_valid();
+            let command = if is_connected && is_on_curve { 'L' } else { 'M' };
+            let _ = write!(path, "{command}{x:.1} {y:.1}");
+            is_connected = is_on_curve;
+            let mut shapes = text("value middle", x, y - 11.0, &self.value(point));
+            shapes.extend(share.map(|_| format!("<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"5\"/>")));
+            marks += &text("middle", x, bottom + 18.0, label);
+            marks += &self.dots(point, |value| (x + 10.0, height(scale.at(value))));
+            marks += &self.link(point, &shapes);
+        }
+        let width = step * count;
+        let body = format!(
+            "<path class=\"grid\" d=\"M0 {bottom}H{width:.0}\"/><path class=\"line\" d=\"{path}\"/>{marks}{}",
+            text("middle", width / 2.0, bottom + 34.0, axis.name)
+        );
+        self.svg("curve", (width, bottom + 40.0), &scale, &body)
+    }
+
+    /// Draws one heat map for each combination of the values of `panels`, all on one scale.
+    fn heat_maps(&self, rows: Axis<'_>, columns: Axis<'_>, panels: &[Axis<'_>]) -> String {
+        let (scale, count) = (self.scale(), columns.values.len());
+        let left = width_of(rows.values).max(width_of([rows.name])) + 8.0;
+        let needed = self.value_width().max(width_of(columns.values) + 4.0);
+        let step = ((WIDTH - left) / count as f64).max(needed);
+        let width = left + step * count as f64;
+        let headings = panels.iter().fold(vec![String::new()], |headings, axis| {
+            let pairs =
+                headings.iter().flat_map(|start| axis.values.iter().map(move |v| (start, v)));
+            pairs.map(|(start, value)| format!("{start}{}={value} ", axis.name)).collect()
+        });
+        let (mut body, mut y) = (String::new(), TOP);
+        for (panel, heading) in headings.iter().enumerate() {
+            if !panels.is_empty() {
+                body += &text("value", 0.0, y + 12.0, &fit(heading, width));
+                y += 16.0;
+            }
+            body += &text("middle", (left + width) / 2.0, y + 8.0, columns.name);
+            body += &text("end", left - 8.0, y + 24.0, &fit(rows.name, LABEL_WIDTH_MAX));
+            for (column, label) in columns.values.iter().enumerate() {
+                let x = left + (column as f64 + 0.5) * step;
+                body += &text("middle", x, y + 24.0, &fit(label, step));
+            }
+            y += 30.0;
+            for (row, label) in rows.values.iter().enumerate() {
+                body += &text("end", left - 8.0, y + 20.0, &fit(label, LABEL_WIDTH_MAX));
+                for column in 0..count {
+                    let point = &self.points[(row * count + column) * headings.len() + panel];
+                    body += &self.cell(point, &scale, (left + column as f64 * step, y), step - 2.0);
+                }
+                y += ROW_HEIGHT;
+            }
+            y += 6.0;
+        }
+        self.svg("heat-map", (width, y), &scale, &body)
+    }
+
+    fn cell(&self, point: &Point, scale: &Scale, (x, y): (f64, f64), width: f64) -> String {
+        let share = self.share(point, scale).filter(|_| point.is_valid()).unwrap_or(0.0);
+        let shapes = format!(
+            "<rect x=\"{x:.1}\" y=\"{y}\" width=\"{width:.1}\" height=\"{}\" fill-opacity=\"{:.2}\"/>{}",
+            ROW_HEIGHT - 2.0,
+            0.08 + 0.57 * share,
+            text("value middle", x + width / 2.0, y + 20.0, &self.value(point))
+        );
+        let place = |value| (x + 4.0 + scale.at(value) * (width - 8.0), y + 28.0);
+        self.link(point, &shapes) + &self.dots(point, place)
+    }
+}

@@ -1,0 +1,201 @@
+//! The frame of a sweep's or a comparison's report, in HTML and Markdown: the conclusion, the
+//! cluster and the load come first, and the figures and caveats of the runs come last.
+
+use super::caveats;
+use super::point::{FIGURES, Point, Run, main_latency};
+use crate::exit::Failure;
+use crate::report::charts::escape;
+use crate::report::output::{Output, show};
+use crate::report::{html, markdown, summary};
+use crate::verdict::result::RunResult;
+use std::fmt::Write as _;
+
+const STYLE: &str = "\
+body{max-width:1200px;margin-top:1.2em}.verdict{margin:.5em 0 .8em}.verdict h1{font-size:1.3em}.verdict p{margin:.1em 0}\
+dl{display:grid;grid-template-columns:auto 1fr;gap:.1em 1em;margin:0 0 1em;font-size:.92em}dt{color:var(--soft)}dd{margin:0;overflow-wrap:anywhere}\
+.charts{display:flex;flex-wrap:wrap;gap:0 24px;align-items:start}.charts>svg{max-width:100%;overflow:visible}.charts>div{flex:1 1 480px;min-width:0}\
+.charts>svg text{font-size:12px}.charts>svg .title{font-size:14px}.charts>div text{font-size:15px}.charts>div .title{font-size:18px}\
+svg .value{fill:var(--ink)}svg .middle{text-anchor:middle}svg .end{text-anchor:end}svg a:hover .value{text-decoration:underline}\
+.passed{--mark:#0072b2}.failed{--mark:#d55e00}.void{--mark:#9aa3ab}:is(.passed,.failed,.void) :is(rect,circle){fill:var(--mark)}\
+.legend i{background:var(--mark)}svg a circle{stroke:var(--back);stroke-width:.7}.curve .line{stroke:#0072b2;stroke-opacity:.5}\
+.curve .value{stroke:var(--back);stroke-width:3;paint-order:stroke}\
+table,li{font-size:.88em}th,td{padding:.25em .45em}th{vertical-align:bottom}\
+.points :is(th,td):nth-child(-n+2){text-align:left;overflow-wrap:anywhere;min-width:9em}.points th:first-child{width:20%}";
+
+const MARKS: &str = "Latencies are in ms, and lag is in records. >= marks a lower bound, <= an \
+                     upper bound, ~ a median of both, and - an unknown value.";
+
+/// What an experiment found.
+#[derive(serde::Serialize)]
+pub(crate) struct Conclusion {
+    pub(crate) headline: String,
+    pub(crate) details: Vec<String>,
+    /// Whether the result is good or bad, or `None` if it is neither.
+    #[serde(skip)]
+    pub(crate) is_good: Option<bool>,
+}
+
+pub(crate) struct Document<'d> {
+    pub(crate) title: &'d str,
+    pub(crate) conclusion: &'d Conclusion,
+    /// The lines after the cluster and the load, as (name, text).
+    pub(crate) facts: Vec<(&'static str, String)>,
+    pub(crate) points: &'d [Point],
+    /// Sentences about the method, which precede the notes of the runs.
+    pub(crate) notes: Vec<String>,
+}
+
+impl Document<'_> {
+    /// Writes report.html and report.md around these contents, and prints the latter.
+    pub(crate) fn write(&self, html: &str, markdown: &str, output: &Output) -> Result<(), Failure> {
+        output.write("report.html", &self.html(html))?;
+        let text = self.markdown(markdown);
+        output.write("report.md", &text)?;
+        show(&text, output.dir());
+        Ok(())
+    }
+
+    fn runs(&self) -> impl Iterator<Item = (String, &Run)> {
+        self.points.iter().flat_map(Point::named_runs)
+    }
+
+    fn all_facts(&self) -> Vec<(&'static str, String)> {
+        all_facts(self.runs().map(|(_, run)| &run.result).collect(), &self.facts)
+    }
+
+    fn all_notes(&self) -> Vec<String> {
+        let runs: Vec<_> = self.runs().map(|(name, run)| (name, &run.result)).collect();
+        [self.notes.clone(), caveats::grouped_notes(&runs)].concat()
+    }
+
+    fn markdown(&self, contents: &str) -> String {
+        let Conclusion { headline, details, .. } = self.conclusion;
+        let facts = self.all_facts().into_iter().map(|(name, text)| format!("{name}: {text}"));
+        format!(
+            "### {}\n\n**{}**\n\n{}\n{}\n{contents}\n{MARKS}\n\n{}",
+            self.title,
+            markdown::escape(headline),
+            markdown::list(details),
+            markdown::list(&facts.collect::<Vec<_>>()),
+            markdown::list(&self.all_notes())
+        )
+    }
+
+    fn html(&self, contents: &str) -> String {
+        let Conclusion { headline, details, is_good } = self.conclusion;
+        let class = is_good.map_or("neutral", |is_good| if is_good { "good" } else { "bad" });
+        let started = self.runs().map(|(_, run)| run.result.started_unix_ms).min();
+        let mut body = format!(
+            "<p class=\"lead\">{}{}</p><div class=\"verdict {class}\"><h1>{}</h1>",
+            self.title,
+            started.map(|at| format!(", {} UTC", html::date_of(at))).unwrap_or_default(),
+            escape(headline)
+        );
+        body.extend(details.iter().map(|line| format!("<p>{}</p>", escape(line))));
+        body += "</div><dl>";
+        for (name, text) in self.all_facts() {
+            let _ = write!(body, "<dt>{name}</dt><dd>{}</dd>", escape(&text));
+        }
+        let _ = write!(
+            body,
+            "</dl>{contents}<h2>Figures</h2>{}<p class=\"legend\">{}</p><h2>Notes</h2>{}\
+             <details><summary>Each run and its notes</summary>",
+            self.table(),
+            escape(MARKS),
+            html::list(&self.all_notes())
+        );
+        for (name, run) in self.runs() {
+            let verdict = escape(&caveats::verdict(&run.result));
+            let notes = html::list(&caveats::notes(&run.result));
+            let _ = write!(body, "<p>{}: {verdict}</p>{notes}", link(&name, run));
+        }
+        html::styled_page(&format!("{}: {headline}", self.title), STYLE, &(body + "</details>"))
+    }
+
+    fn table(&self) -> String {
+        let mut figures = FIGURES.to_vec();
+        figures.retain(|(of, ..)| self.points.iter().any(|point| point.median(*of).is_some()));
+        let mut out = "<div class=\"scroll points\"><table><thead><tr>".to_owned();
+        let head = ["", "caveats"].into_iter().chain(figures.iter().map(|(.., column)| *column));
+        out.extend(head.map(|column| format!("<th scope=\"col\">{column}</th>")));
+        out += "</tr></thead><tbody>";
+        let latency = main_latency(self.points);
+        for point in self.points {
+            let Some(run) = point.typical_run(latency) else { continue };
+            let mut cells = vec![link(&point.name, run), point.caveat_labels()];
+            cells.extend(figures.iter().map(|(of, ..)| escape(&of.cell(point.median(*of)))));
+            let _ = write!(out, "<tr><td>{}</td></tr>", cells.join("</td><td>"));
+        }
+        out + "</tbody></table></div>"
+    }
+}
+
+/// The cluster and the load of the runs, followed by those of the `others` facts that have a text.
+pub(crate) fn all_facts(
+    runs: Vec<&RunResult>,
+    others: &[(&'static str, String)],
+) -> Vec<(&'static str, String)> {
+    let clusters = distinct(runs.iter().copied().map(cluster)).join("; ");
+    let load = merged(&distinct(runs.into_iter().map(summary::load_line)));
+    let facts = [("Cluster", clusters), ("Load", load)].into_iter().chain(others.iter().cloned());
+    facts.filter(|(_, text)| !text.is_empty()).collect()
+}
+
+fn link(name: &str, run: &Run) -> String {
+    format!("<a href=\"{}\">{}</a>", run.histogram_url(), escape(name))
+}
+
+fn cluster(run: &RunResult) -> String {
+    let place = if run.embedded { "embedded".to_owned() } else { format!("at {}", run.broker) };
+    format!("{}, {place}", summary::cluster(run))
+}
+
+/// The items in their order, without repetitions.
+pub(crate) fn distinct<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<T> {
+    let mut kept = Vec::new();
+    for item in items {
+        if !kept.contains(&item) {
+            kept.push(item);
+        }
+    }
+    kept
+}
+
+/// Merges lists of comma-separated clauses into one that is true of each. Clauses that differ become
+/// alternatives, or are omitted if the lists do not line up.
+fn merged(lines: &[String]) -> String {
+    let lists: Vec<Vec<&str>> = lines.iter().map(|line| line.split(", ").collect()).collect();
+    let Some(first) = lists.first() else { return String::new() };
+    let lines_up = lists.iter().all(|list| list.len() == first.len());
+    let clause = |(at, own): (usize, &&str)| match lists.iter().all(|list| list.contains(own)) {
+        true => Some((*own).to_owned()),
+        false => lines_up.then(|| alternatives(&distinct(lists.iter().map(|list| list[at])))),
+    };
+    first.iter().enumerate().filter_map(clause).collect::<Vec<_>>().join(", ")
+}
+
+/// Joins clauses such as `1 consumer` and `3 consumers` to `1/3 consumers`.
+fn alternatives(clauses: &[&str]) -> String {
+    let words: Vec<Vec<&str>> = clauses.iter().map(|one| one.split(' ').collect()).collect();
+    if words.iter().any(|own| own.len() != words[0].len()) {
+        return clauses.join(" or ");
+    }
+    let word = |at: usize| {
+        let all = distinct(words.iter().map(|own| own[at]));
+        let has_no_plural = |word: &&str| !all.contains(&format!("{word}s").as_str());
+        all.iter().copied().filter(has_no_plural).collect::<Vec<_>>().join("/")
+    };
+    (0..words[0].len()).map(word).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merged_load_never_presents_the_value_of_one_run_as_that_of_all() {
+        let merge = |a: &str, b: &str| merged(&[a.to_owned(), b.to_owned()]);
+        assert_eq!(merge("lz4, 1 consumer", "lz4, 3 consumers"), "lz4, 1/3 consumers");
+        assert_eq!(merge("acks=1, keys fixed, lz4", "acks=0, lz4"), "lz4");
+    }
+}
