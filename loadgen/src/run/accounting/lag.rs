@@ -3,6 +3,7 @@
 
 use super::keeping_up::History;
 use super::outstanding::{Outstanding, Pending, Stage, Streams};
+use super::peaks::{GroupSample, Peaks};
 use crate::report::csv;
 use crate::report::output::AppendFile;
 use crate::statistics::theil_sen;
@@ -24,15 +25,6 @@ const INTERVAL_MIN: Duration = Duration::from_millis(1);
 /// The number of partitions whose lag the report draws.
 const PLACES_SHOWN: usize = 5;
 
-/// The lag of one group at one time.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct GroupSample {
-    pub(crate) records: i64,
-    pub(crate) uncommitted: i64,
-    max_partition: i64,
-    pub(crate) age_ms: f64,
-}
-
 /// The lag of all groups at one time.
 pub(crate) struct LagSample {
     at: Nanos,
@@ -49,8 +41,7 @@ pub(crate) struct LagSamples {
     layout: Arc<Layout>,
     progress: Arc<Progress>,
     samples: Vec<LagSample>,
-    /// The largest lag of each partition over all groups and samples.
-    max_of_slot: Vec<i64>,
+    pub(super) peaks: Peaks,
     csv: Option<AppendFile>,
     /// The lines of `lag.csv` that still lack their time, by sample.
     unwritten: Vec<(Nanos, String)>,
@@ -72,7 +63,7 @@ impl LagSamples {
             layout: Arc::clone(&job.layout),
             progress: Arc::clone(&job.progress),
             samples: Vec::new(),
-            max_of_slot: vec![0; job.layout.slots()],
+            peaks: Peaks::new(groups, job.layout.slots()),
             csv,
             unwritten: Vec::new(),
         }
@@ -98,7 +89,6 @@ impl LagSamples {
                 total.records += records;
                 total.max_partition = total.max_partition.max(records);
                 total.age_ms = total.age_ms.max(at.since(pending.scheduled) as f64 / 1e6);
-                self.max_of_slot[slot] = self.max_of_slot[slot].max(records);
                 if let Some(place) = sample.places.get_mut(group * slots + slot) {
                     *place = records;
                     self.write_line(&mut lines, (group, slot), streams.range(own.clone()));
@@ -171,7 +161,9 @@ impl LagSamples {
         let of = |group: usize| {
             let samples =
                 || self.measured(window).iter().map(|sample| (sample.at, sample.groups[group]));
-            let max = |of: fn(GroupSample) -> i64| samples().map(|(_, lag)| of(lag)).max();
+            let peak = self.peaks.of(group, window.end() < self.progress.window().end());
+            let max =
+                |of: fn(GroupSample) -> i64| samples().map(|(_, lag)| of(lag).max(of(peak))).max();
             let points: Vec<(f64, f64)> =
                 samples().map(|(at, lag)| (window.second_of(at), lag.records as f64)).collect();
             let total = points.iter().map(|(_, lag)| *lag).reduce(|sum, lag| sum + lag);
@@ -182,7 +174,7 @@ impl LagSamples {
                 mean_records: total.map(|total| total / points.len() as f64),
                 max_partition_records: max(|lag| lag.max_partition),
                 max_committed_records: max(|lag| lag.uncommitted),
-                max_time_ms: samples().map(|(_, lag)| lag.age_ms).reduce(f64::max),
+                max_time_ms: samples().map(|(_, lag)| lag.age_ms.max(peak.age_ms)).reduce(f64::max),
                 growth_per_s: trend.growth_per_s,
                 slope_per_s: theil_sen(&points),
                 trend: trend.name.to_owned(),
@@ -224,7 +216,7 @@ impl LagSamples {
                 partition,
                 leader: self.layout.leaders[slot].clone(),
                 acknowledged_records: acked.get(slot).copied().unwrap_or(0),
-                max_lag_records: self.samples.first().map(|_| self.max_of_slot[slot]),
+                max_lag_records: self.samples.first().map(|_| self.peaks.by_partition[slot]),
             }
         };
         (0..self.layout.slots()).map(of).collect()

@@ -7,14 +7,17 @@
 pub(crate) mod keeping_up;
 pub(crate) mod lag;
 mod outstanding;
+mod peaks;
 pub(crate) mod waits;
 
 use crate::workers::events::{Event, Step, Stream};
 use crate::workers::pool::Job;
 use crate::workers::progress::Progress;
+use crate::workers::verifier::Span;
 use keeping_up::{Checkpoint, GroupWait, History};
 use lag::LagSamples;
 use outstanding::{Batch, Outstanding, Pending, Stage, Streams};
+use peaks::Peaks;
 use runtime::clock::Nanos;
 use std::path::Path;
 use std::sync::Arc;
@@ -152,6 +155,10 @@ impl Accounting {
                 let groups = self.unprocessed().into_iter().map(wait).collect();
                 self.history.push(Checkpoint::new(at, self.counts.acknowledged, groups));
             }
+            if (at == window.start() || at == window.end()) && !self.is_incomplete {
+                let unprocessed = self.unprocessed();
+                self.lag.peaks.include(at, unprocessed);
+            }
             if at == window.start() {
                 self.processed_before = self.counts.processed;
             }
@@ -178,23 +185,17 @@ impl Accounting {
             Step::Acknowledged(stream, span, scheduled) => {
                 self.counts.acknowledged += span.1.saturating_sub(span.0);
                 self.history.on_acknowledged(Nanos(at), Nanos(scheduled.0));
-                if let Some(stream) = self.stream(stream) {
-                    stream.acknowledge(Batch { span, scheduled, acknowledged: at });
-                }
+                self.acknowledge(stream, Batch { span, scheduled, acknowledged: at });
             }
             Step::Processed(group, stream, span, records) => {
                 self.counts.processed += records;
                 if records > 0 {
                     self.history.on_processed(Nanos(at), group as usize);
                 }
-                if let Some(stream) = self.stream(stream) {
-                    stream.pass(Stage::Processed, group as usize, span);
-                }
+                self.pass(Stage::Processed, group as usize, (stream, span), Nanos(at));
             }
             Step::Committed(group, stream, span) => {
-                if let Some(stream) = self.stream(stream) {
-                    stream.pass(Stage::Committed, group as usize, span);
-                }
+                self.pass(Stage::Committed, group as usize, (stream, span), Nanos(at));
             }
         }
         if matches!(step, Step::Acknowledged(..) | Step::Failed(_)) {
@@ -202,11 +203,29 @@ impl Accounting {
         }
     }
 
-    /// The stream's outstanding records, if the run has consumers and this partition.
-    fn stream(&mut self, stream: Stream) -> Option<&mut Outstanding> {
+    fn acknowledge(&mut self, stream: Stream, batch: Batch) {
+        let is_measured = self.progress.window().contains(Nanos(batch.acknowledged));
+        let groups = if self.is_incomplete { 0 } else { self.groups };
+        let Some((outstanding, peaks)) = self.stream(stream) else { return };
+        outstanding.acknowledge(batch);
+        for group in 0..groups {
+            peaks.add((group, stream.slot()), outstanding.pending_in(&batch, group), is_measured);
+        }
+    }
+
+    fn pass(&mut self, stage: Stage, group: usize, (stream, span): (Stream, Span), at: Nanos) {
+        let window = self.progress.window();
+        let Some((outstanding, peaks)) = self.stream(stream) else { return };
+        let passed = outstanding.pass(stage, group, span);
+        peaks.remove((group, stream.slot()), (stage, passed), at, window);
+    }
+
+    /// The stream's outstanding records and the peaks, if the run has consumers and this partition.
+    fn stream(&mut self, stream: Stream) -> Option<(&mut Outstanding, &mut Peaks)> {
         let offset = *self.progress.starts.get(stream.slot()).filter(|_| self.groups > 0)?;
         let start = if stream.1.is_some() { 0 } else { u64::try_from(offset).unwrap_or(0) };
-        Some(self.streams.entry(stream).or_insert_with(|| Outstanding::new(self.groups, start)))
+        let new = || Outstanding::new(self.groups, start);
+        Some((self.streams.entry(stream).or_insert_with(new), &mut self.lag.peaks))
     }
 
     /// The acknowledged records that each group has not processed.

@@ -1,7 +1,7 @@
 //! The acknowledged records of one stream that a group has not yet processed or committed.
 
 use crate::workers::events::Stream;
-use crate::workers::verifier::{Span, joined, shared};
+use crate::workers::verifier::{Span, joined, length, shared};
 use runtime::clock::Nanos;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -72,15 +72,16 @@ impl Passed {
         self.ahead.last().map_or(self.below, |span| span.1)
     }
 
-    fn pending_of(&self, batch: &Batch) -> Pending {
-        let (from, to) = batch.span;
+    /// The pending records of a batch that lie in `within`.
+    fn pending_of(&self, batch: &Batch, within: Span) -> Pending {
+        let (from, to) = (batch.span.0, batch.span.1.min(within.1));
         let skip =
             |first: u64, span: &Span| if span.0 <= first { first.max(span.1) } else { first };
-        let first = self.ahead.iter().fold(from.max(self.below), skip);
+        let first = self.ahead.iter().fold(from.max(within.0).max(self.below), skip);
         if first >= to {
             return Pending::NONE;
         }
-        let share = (first - from) as f64 / (to - 1 - from).max(1) as f64;
+        let share = (first - from) as f64 / (batch.span.1 - 1 - from).max(1) as f64;
         let later = batch.scheduled.1.saturating_sub(batch.scheduled.0) as f64 * share;
         Pending {
             records: to - first - shared(&[(first, to)], &self.ahead),
@@ -94,6 +95,9 @@ impl Passed {
 pub(super) struct Outstanding {
     /// The batches in the order of their numbers.
     batches: VecDeque<Batch>,
+    /// The most by which the ends of the batches are out of order. It is 0 unless a truncated log
+    /// has reused offsets.
+    overlap: u64,
     merge_at: usize,
     /// The number after the highest acknowledged record.
     pub(super) end: u64,
@@ -106,19 +110,37 @@ impl Outstanding {
     pub(super) fn new(groups: usize, start: u64) -> Self {
         let passed = vec![Passed { below: start, ahead: Vec::new() }; groups];
         let (batches, passed) = (VecDeque::new(), [passed.clone(), passed]);
-        Self { batches, merge_at: MERGE_AFTER, end: start, passed }
+        Self { batches, overlap: 0, merge_at: MERGE_AFTER, end: start, passed }
     }
 
     pub(super) fn acknowledge(&mut self, batch: Batch) {
         self.end = self.end.max(batch.span.1);
         let later = self.batches.iter().rev().take_while(|other| other.span > batch.span).count();
-        self.batches.insert(self.batches.len() - later, batch);
+        let at = self.batches.len() - later;
+        let neighbours = self.batches.range(at.saturating_sub(1)..).take(2);
+        for other in neighbours.filter(|one| shared(&[one.span], &[batch.span]) > 0) {
+            self.overlap = self.overlap.max(length(&[other.span, batch.span]));
+        }
+        self.batches.insert(at, batch);
     }
 
-    pub(super) fn pass(&mut self, stage: Stage, group: usize, span: Span) {
-        if let Some(passed) = self.passed[stage as usize].get_mut(group) {
-            passed.add(span);
-        }
+    /// The records of a batch that a group has not passed, by `Stage`.
+    pub(super) fn pending_in(&self, batch: &Batch, group: usize) -> [i64; 2] {
+        self.passed
+            .each_ref()
+            .map(|passed| passed[group].pending_of(batch, batch.span).records as i64)
+    }
+
+    /// Returns the acknowledged records of `span` that the group had not passed before.
+    pub(super) fn pass(&mut self, stage: Stage, group: usize, span: Span) -> Pending {
+        let Some(passed) = self.passed[stage as usize].get_mut(group) else { return Pending::NONE };
+        let from = span.0.max(passed.below).saturating_sub(self.overlap);
+        let first = self.batches.partition_point(|batch| batch.span.1 <= from);
+        let batches = self.batches.range(first..).take_while(|batch| batch.span.0 < span.1);
+        let newly =
+            batches.fold(Pending::NONE, |sum, batch| sum.plus(passed.pending_of(batch, span)));
+        passed.add(span);
+        newly
     }
 
     /// The number below which a group has passed everything.
@@ -139,12 +161,12 @@ impl Outstanding {
         // `last[n]` sums up the last n batches.
         let (mut last, nothing) = (vec![Pending::NONE], Passed::default());
         for batch in self.batches.range(lowest..).rev() {
-            last.push(last[last.len() - 1].plus(nothing.pending_of(batch)));
+            last.push(last[last.len() - 1].plus(nothing.pending_of(batch, batch.span)));
         }
         for (group, passed) in passed.iter().enumerate().filter(|(_, one)| one.below < self.end) {
             let (mut at, mut pending) = (first_after(passed.below).max(lowest), Pending::NONE);
             while let Some(batch) = self.batches.get(at).filter(|one| one.span.0 < passed.end()) {
-                (at, pending) = (at + 1, pending.plus(passed.pending_of(batch)));
+                (at, pending) = (at + 1, pending.plus(passed.pending_of(batch, batch.span)));
             }
             visit(group, pending.plus(last[self.batches.len() - at]));
         }
@@ -211,7 +233,9 @@ mod tests {
                     is_acknowledged[first as usize..][..4].fill(true);
                 }
                 let span = (if random.one_in(30) { 0 } else { from }, from + 1 + random.below(9));
-                stream.pass(Stage::Processed, 0, span);
+                let before = pending(&stream).records;
+                let passed = stream.pass(Stage::Processed, 0, span).records;
+                assert_eq!(pending(&stream).records, before - passed);
                 is_processed[span.0 as usize..span.1 as usize].fill(true);
                 let mut left = (0..100).filter(|at| is_acknowledged[*at] && !is_processed[*at]);
                 assert_eq!(pending(&stream).records, left.clone().count() as u64);

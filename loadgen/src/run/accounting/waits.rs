@@ -7,7 +7,7 @@
 /// records. A wait may then grow by `BRIEF_STALL_S`, unless it grows steadily.
 pub(crate) const SHORT_S: f64 = 2.0;
 /// A stall that begins this shortly before the end does not end a level wait.
-pub(super) const BRIEF_STALL_S: f64 = 0.5;
+pub(crate) const BRIEF_STALL_S: f64 = 0.5;
 /// A level wait may grow by this fraction of the measurement.
 const GROWTH_MAX: f64 = 0.0025;
 /// In a short measurement, a wait grows steadily if each quarter adds this fraction of its length
