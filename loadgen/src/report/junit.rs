@@ -121,6 +121,9 @@ fn verification(result: &RunResult) -> Case {
         None if !result.verification.complete => {
             (State::Error, "Some records were not read, so loss is unknown.".to_owned())
         }
+        None if !result.verification.not_verified.is_empty() => {
+            (State::Passed, summary::not_verified(result).collect::<Vec<_>>().join(" "))
+        }
         None => (State::Passed, "No record was lost, duplicated, reordered or corrupt.".to_owned()),
     };
     Case { name: "verification".to_owned(), state, message }

@@ -147,6 +147,6 @@ fn verified(result: &RunResult) -> String {
         found.duplicated,
         found.out_of_order,
         found.damaged,
-        if found.complete { "" } else { " (incomplete: some records were not read)" }
+        summary::verification_caveat(result, "incomplete: some records were not read")
     )
 }

@@ -313,9 +313,10 @@ fn resources(result: &RunResult, body: &mut String) {
 fn verification(result: &RunResult, body: &mut String) {
     let verified = &result.verification;
     *body += "<h2>Verification</h2>";
-    let lost =
-        ("lost (acknowledged, but never consumed or missing at the end)", summary::lost(result));
+    let lost = ("lost (acknowledged, but no longer stored)", summary::lost(result));
     let by_consumers = [
+        ("not verified", verified.not_verified.values().sum()),
+        ("stored, but never received by a group", verified.undelivered),
         ("skipped (deleted by retention before a group read them)", verified.skipped),
         ("duplicated", verified.duplicated),
         ("out of order", verified.out_of_order),

@@ -222,6 +222,7 @@ pub(crate) fn findings(result: &RunResult) -> Vec<Finding> {
         .chain(own_limit(result))
         .chain(generator_delay_finding(result))
         .chain(racks(result))
+        .chain(not_verified(result))
         .chain(skipped(result))
         .chain(backlog(result))
         .chain(cold_reads(result))
@@ -385,6 +386,25 @@ fn racks(result: &RunResult) -> Option<String> {
     ))
 }
 
+/// One sentence for each cause for which a run with consumers left records unverified.
+pub(crate) fn not_verified(result: &RunResult) -> impl Iterator<Item = String> {
+    let causes = result.verification.not_verified.iter().filter(|_| !result.lag.groups.is_empty());
+    causes.map(|(cause, records)| {
+        let (verb, records) =
+            (if *records == 1 { "was" } else { "were" }, counted(*records as f64, "record"));
+        format!("{records} {verb} not verified, because {}.", cause.explanation())
+    })
+}
+
+/// What follows the counts of the verification if they do not cover every record.
+pub(super) fn verification_caveat(result: &RunResult, incomplete: &str) -> String {
+    match result.verification.not_verified.values().sum::<u64>() {
+        _ if !result.verification.complete => format!(" ({incomplete})"),
+        0 => String::new(),
+        records => format!(" ({} not verified)", thousands(records as f64)),
+    }
+}
+
 fn skipped(result: &RunResult) -> Option<String> {
     let verified = &result.verification;
     let effect = match verified.skipped {
@@ -405,7 +425,7 @@ pub(crate) fn verification_counts(result: &RunResult) -> String {
     if result.lag.groups.is_empty() {
         return "not verified".to_owned();
     }
-    let caveat = if found.complete { "" } else { " (not all read)" };
+    let caveat = verification_caveat(result, "not all read");
     let lost = or_dash(lost(result), |lost| lost.to_string());
     format!("{lost} / {} / {} / {}{caveat}", found.duplicated, found.out_of_order, found.damaged)
 }

@@ -314,7 +314,9 @@ pub(crate) fn anomaly_line(anomaly: &crate::verdict::result::Anomaly) -> String 
     if let (Some(producer), Some(sequence)) = (anomaly.producer, anomaly.sequence) {
         let _ = write!(line, " producer {producer} sequence {sequence}");
     }
-    if anomaly.records > 1 {
+    if anomaly.offset.is_none() && anomaly.sequence.is_none() {
+        let _ = write!(line, ", {} more than retention and compaction explain", anomaly.records);
+    } else if anomaly.records > 1 {
         let _ = write!(line, " and the next {}", anomaly.records - 1);
     }
     if let Some(group) = anomaly.group {

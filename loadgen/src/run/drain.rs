@@ -1,61 +1,84 @@
-//! Waits after the load until every group has processed its partitions up to the log end.
+//! Waits after the load until every group has processed the records of the run.
 
 use crate::options::args::Acks;
-use crate::run::log_ends::LogEnds;
+use crate::run::log_ends::{End, LogEnds, acknowledged_ends};
 use crate::workers::pool::Job;
-use runtime::clock::{self, Nanos};
-use runtime::timer;
+use crate::workers::producer::ProducerOutcome;
+use runtime::clock::Nanos;
+use runtime::{race, timer};
+use std::cell::RefCell;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// With `acks=0`, missing records count as lost once none has arrived for this long.
-const UNACKNOWLEDGED_QUIET: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
+/// If records are missing at the end, the drain requests the end offsets again after this time.
+const SECOND_CHECK: Duration = Duration::from_secs(1);
 
 /// How the wait for the consumers ended.
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 pub(crate) struct Drain {
-    /// Whether every group reached the log end in time.
+    /// Whether every group passed the last record of the run in time.
     pub(crate) is_complete: bool,
     /// Whether the cluster returned neither all log end offsets nor any record.
     pub(crate) is_unanswered: bool,
     /// The requests for log end offsets that failed.
     pub(crate) errors: u64,
+    /// The last known end of each partition. It is empty if no request succeeded.
+    pub(super) ends: Vec<End>,
 }
 
 /// Waits until the groups have processed every record, or until `limit`.
-pub(super) async fn drain(job: &Job, limit: Nanos) -> Drain {
-    if job.args.consumer_count() == 0 {
+pub(super) async fn drain(job: &Job, produced: &[ProducerOutcome], limit: Nanos) -> Drain {
+    let (args, progress) = (&job.args, &job.progress);
+    if args.consumer_count() == 0 {
         return Drain { is_complete: true, ..Drain::default() };
     }
-    let mut ends = LogEnds::new(&job.args, &job.layout, &job.servers);
-    let before = job.progress.consumed.load(Relaxed);
-    let is_complete = timer::before(Some(limit), until_drained(job, &mut ends)).await.is_some();
-    let is_unanswered = ends.successes == 0 && job.progress.consumed.load(Relaxed) == before;
-    Drain { is_complete, is_unanswered, errors: ends.errors }
-}
-
-async fn until_drained(job: &Job, ends: &mut LogEnds) {
-    let (args, progress) = (&job.args, &job.progress);
-    let mut last_change = (progress.consumed.load(Relaxed), clock::now());
-    loop {
-        let has_arrived = |ends: Vec<i64>| {
-            let mut places = progress.places.iter().zip(ends.iter().cycle());
-            places.all(|(place, end)| place.position.load(Relaxed) >= *end)
-        };
-        if ends.get().await.is_ok_and(has_arrived) {
-            // Without acknowledgements, records may still be on their way to the log end.
+    let (mut source, ends) = (LogEnds::new(args, &job.layout, &job.servers), RefCell::default());
+    let (acknowledged, before) =
+        (acknowledged_ends(job, produced), progress.consumed.load(Relaxed));
+    let rounds = async {
+        let mut previous = None;
+        loop {
+            race(follow(&mut source, &acknowledged, &ends), until_arrived(job, &ends)).await;
             let consumed = progress.consumed.load(Relaxed);
-            if consumed != last_change.0 {
-                last_change = (consumed, clock::now());
-            }
-            if args.acks != Acks::None
-                || consumed >= progress.acked.load(Relaxed) * u64::from(args.groups)
-                || clock::now() >= last_change.1 + UNACKNOWLEDGED_QUIET
+            let is_unbounded =
+                args.acks == Acks::None && ends.borrow().iter().any(|end| end.log_end.is_none());
+            if consumed >= progress.acked.load(Relaxed) * u64::from(args.groups)
+                || previous.replace(consumed).is_some_and(|then| then == consumed || !is_unbounded)
+                || runtime::clock::now() + 2 * SECOND_CHECK > limit
             {
                 return;
             }
+            timer::sleep(SECOND_CHECK).await;
+            source.leaders.refresh().await;
+            ends.take();
         }
+    };
+    let is_complete = timer::before(Some(limit), rounds).await.is_some();
+    let is_unanswered = source.successes == 0 && progress.consumed.load(Relaxed) == before;
+    Drain { is_complete, is_unanswered, errors: source.errors, ends: ends.take() }
+}
+
+/// Keeps `ends` current. A truncation lowers a target, but other producers cannot raise it.
+async fn follow(source: &mut LogEnds, acknowledged: &[i64], ends: &RefCell<Vec<End>>) {
+    loop {
+        if let Ok(mut current) = source.get(acknowledged).await {
+            for (current, earlier) in current.iter_mut().zip(ends.take()) {
+                current.target = current.target.min(earlier.target);
+            }
+            ends.replace(current);
+        }
+        timer::sleep(REFRESH_INTERVAL).await;
+    }
+}
+
+async fn until_arrived(job: &Job, ends: &RefCell<Vec<End>>) {
+    let has_arrived = |ends: &[End]| {
+        let mut places = job.progress.places.iter().zip(ends.iter().cycle());
+        !ends.is_empty() && places.all(|(place, end)| place.position.load(Relaxed) >= end.target)
+    };
+    while !has_arrived(&ends.borrow()) {
         timer::sleep(POLL_INTERVAL).await;
     }
 }

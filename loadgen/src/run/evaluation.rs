@@ -5,7 +5,7 @@ use crate::options::args::Args;
 use crate::run::diagnosis::diagnose;
 use crate::run::environment;
 use crate::run::limits::{self, Evidence, Limited};
-pub(crate) use crate::run::measurements::{AbortReason, Measurements, Reread};
+pub(crate) use crate::run::measurements::{AbortReason, Measurements};
 use crate::run::measurements::{Consumed, merge_consumers, merge_producers};
 use crate::run::monitor::UsageSpan;
 use crate::run::outages;
@@ -47,7 +47,10 @@ fn throughput(
     let offered = produced.sent + produced.unsent;
     // Cap the goodput at the offered records, so that late warm-up records do not inflate it.
     let goodput = match found.args.plan() {
-        Some(_) => produced.acked_in_window.min(offered),
+        Some(_) => {
+            let delivered = offered as f64 * validity::delivered_share(found, produced);
+            produced.acked_in_window.min(delivered as u64)
+        }
         None => produced.acked_in_window,
     };
     let met = validity::schedule_met(found, produced);

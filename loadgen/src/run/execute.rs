@@ -11,17 +11,19 @@ use crate::report;
 use crate::run::backlog::Backlog;
 use crate::run::broker_limits::BrokerLimits;
 use crate::run::drain::{Drain, drain};
-use crate::run::evaluation::{AbortReason, Measurements, Reread, evaluate};
+use crate::run::evaluation::{AbortReason, Measurements, evaluate};
 use crate::run::liveness::LivenessProbe;
-use crate::run::log_ends::LogEnds;
+use crate::run::log_ends::{LogEnds, acknowledged_ends};
 use crate::run::metrics_server::MetricsServer;
 use crate::run::monitor::Monitor;
+use crate::run::received::Received;
 use crate::run::replicas::ReplicaMonitor;
+use crate::run::reread::{Reread, reread};
 use crate::run::target::Target;
-use crate::run::topics::{Retention, bootstrap, clean_up, delete_topics, settings_of, topics_of};
+use crate::run::topics::{bootstrap, clean_up, delete_topics, settings_of, topics_of};
 use crate::run::{cluster, cold_reads, environment, registry};
 use crate::session::Session;
-use crate::terminal::status;
+use crate::terminal::{erase_progress_line, status};
 use crate::verdict::result::{
     BacklogFound, ClusterFound, ColdReadsFound, CopiesFound, Environment, FaultFound, RunResult,
 };
@@ -90,8 +92,6 @@ pub(super) struct Ready {
     environment: Environment,
     cluster: ClusterFound,
     topic_settings: BTreeMap<String, String>,
-    /// The retention of each topic, if the run rereads the topics.
-    retention: BTreeMap<String, Retention>,
     /// The topics that this run created.
     pub(super) created_topics: Vec<String>,
     pub(super) job: Job,
@@ -127,7 +127,6 @@ impl Ready {
         let views = topics_of(&mut connection, args, run, created).await?;
         cold_reads::require_tiered(&mut connection, args, &views).await?;
         let topic_settings = settings_of(&mut connection, &views[0].name).await;
-        let retention = Retention::of_all(&mut connection, args, &views).await;
         let cluster = cluster::identify(&mut connection, target, &views).await;
         let mut layout = Layout::new(views.clone());
         layout.racks = racks(&mut connection, args, &views, &layout).await?;
@@ -172,34 +171,56 @@ impl Ready {
             environment,
             cluster,
             topic_settings,
-            retention,
             created_topics: created.clone(),
             job,
             intervals,
         })
     }
+}
 
-    /// Rereads the run's records from the cluster, if `--reread` or a fault requires that and the
-    /// groups have drained.
-    async fn read_again(&self, is_drained: bool, session: &Session) -> Reread {
-        let args = &self.args;
-        if !is_drained || args.consumer_count() == 0 || !args.reads_again() {
-            return Reread::NotRequested;
-        }
-        if self.retention.values().any(|keeping| keeping.may_compact) {
-            return Reread::Compacted;
-        }
-        let first_group = &self.job.progress.places[..self.job.layout.slots()];
-        let read: Vec<i64> = first_group.iter().map(|place| place.position.load(Relaxed)).collect();
-        // Use separate counters, because the reread is not part of the run's measurements.
-        let progress = Arc::new(Progress::new(args, self.job.starts.to_vec()));
-        let reader = Job { progress, ..self.job.clone() }.consumer(0, 0);
-        let began = self.job.progress.starts_at();
-        let may_be_trimmed =
-            |topic: &str| self.retention[topic].may_delete(clock::now().since(began));
-        let kept = reader.read_again(&read, may_be_trimmed, || session.is_interrupted()).await;
-        kept.map_or_else(Reread::Failed, Reread::Done)
+/// What the workers report at the end of a run, and what the cluster still stores.
+struct Collected {
+    produced: Vec<ProducerOutcome>,
+    consumed: Vec<ConsumerOutcome>,
+    received: Received,
+    drain: Drain,
+    reread: Reread,
+}
+
+/// Drains and stops the workers. Then it rereads the partitions in which a record may be missing,
+/// or all if `--reread` or a fault requires that.
+async fn collect(
+    ready: &Ready,
+    workers: &mut Workers,
+    monitor: &mut Monitor<'_>,
+    (window, abort): (Window, Option<&AbortReason>),
+    session: &Session,
+) -> Collected {
+    let (args, job) = (&ready.args, &ready.job);
+    let limit = drain_deadline(args, window, abort.is_some());
+    let produced = workers.produced(clock::now() + WORKERS_TIMEOUT).await;
+    let drain = match abort {
+        Some(AbortReason::Unreachable(_)) => Drain::default(),
+        _ => race(drain(job, &produced, limit), keep_ticking(ready, workers, monitor)).await,
+    };
+    workers.stop_consumers();
+    let mut consumed = workers.consumed(clock::now() + WORKERS_TIMEOUT).await;
+    monitor.accounting.is_incomplete |= !workers.lost().is_empty();
+    monitor.finish(&ready.intervals);
+    let received = Received::take_from(&mut consumed);
+    let is_whole = drain.is_complete && abort.is_none() && workers.lost().is_empty();
+    let acknowledged = acknowledged_ends(job, &produced);
+    let is_wanted = |slot: &usize| {
+        let is_truncated = drain.ends[*slot].target < acknowledged[*slot];
+        args.reads_again() || is_truncated || received.is_in_doubt(args, &produced, *slot)
+    };
+    let slots: Vec<_> = (0..drain.ends.len()).filter(|_| is_whole).filter(is_wanted).collect();
+    if !slots.is_empty() && !args.quiet {
+        erase_progress_line();
+        status!("loadgen: rereading {} of the partitions to check for lost records", slots.len());
     }
+    let reread = Box::pin(reread(job, &produced, &slots, session)).await;
+    Collected { produced, consumed, received, drain, reread }
 }
 
 /// The racks of the brokers, if the clients have one.
@@ -283,18 +304,9 @@ pub(crate) async fn measure(
     let watched = watch(&ready, &mut workers, target, session, &mut monitor).await;
     let Watched { window, abort: cut, faults, backlog, cold_reads, .. } = watched;
     let args = with_actual_warmup(args, Duration::from_nanos(window.start().since(start)));
-    let limit = drain_deadline(&args, window, cut.is_some());
-    let drain = match &cut {
-        Some(AbortReason::Unreachable(_)) => Drain::default(),
-        _ => race(drain(&ready.job, limit), keep_ticking(&ready, &workers, &mut monitor)).await,
-    };
-    workers.stop_consumers();
-    let produced = workers.produced(clock::now() + WORKERS_TIMEOUT).await;
-    let consumed = workers.consumed(clock::now() + WORKERS_TIMEOUT).await;
-    monitor.accounting.is_incomplete |= !workers.lost().is_empty();
-    monitor.finish(&ready.intervals);
-    let again = ready.read_again(drain.is_complete && cut.is_none(), session).await;
-    let is_interrupted = matches!(again, Reread::Failed(_)) && session.is_interrupted();
+    let Collected { produced, consumed, received, drain, reread } =
+        collect(&ready, &mut workers, &mut monitor, (window, cut.as_ref()), session).await;
+    let is_interrupted = reread.error.is_some() && session.is_interrupted();
     let cut = cut.or(is_interrupted.then_some(AbortReason::Interrupted));
     if !matches!(cut, Some(AbortReason::Unreachable(_))) {
         let cleaning = clean_up(&args, target, &ready.created_topics, ready.job.run);
@@ -318,7 +330,8 @@ pub(crate) async fn measure(
         produced,
         consumed,
         drain,
-        reread: again,
+        received,
+        reread,
         monitor,
         layout: &ready.job.layout,
         faults,

@@ -1,18 +1,25 @@
-//! The log end offsets of a run's partitions, at which its consumers start and must arrive.
+//! The end offsets of a run's partitions, at which its consumers start and must arrive.
 
-use crate::options::args::Args;
+use crate::options::args::{Acks, Args, Isolation};
 use crate::workers::layout::Layout;
 use crate::workers::leaders::KnownLeaders;
+use crate::workers::pool::Job;
+use crate::workers::producer::ProducerOutcome;
 use client::{Connection, Settings, within};
+use model::ErrorCode;
 use runtime::{clock, timer};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use wire::ApiKey;
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+    MetadataRequest, MetadataRequestTopic, MetadataResponse, OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 
-/// The ListOffsets timestamp that requests the log end offset.
+/// The ListOffsets timestamp that requests the high watermark or the last stable offset.
 const LATEST: i64 = -1;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time that the leaders of a new topic may take to apply its metadata.
@@ -20,13 +27,34 @@ const FIRST_ENDS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The additional wait for each partition. A busy Kafka broker needs over 10 s for 1,000 logs.
 const LOG_CREATION: Duration = Duration::from_millis(30);
 
-/// Requests the log end offsets, with one request to each leader.
+/// The end of one partition.
+#[derive(Clone, Copy)]
+pub(super) struct End {
+    /// The high watermark or, with `read_committed`, the last stable offset.
+    pub(super) readable: i64,
+    /// The leader's log end offset. It is requested only if records of the run may lie beyond
+    /// `readable`, and some brokers do not return it.
+    pub(super) log_end: Option<i64>,
+    /// The offset at which a reader has passed all records of the run that the log holds.
+    pub(super) target: i64,
+}
+
+/// The offset after the highest acknowledged record of each partition.
+pub(super) fn acknowledged_ends(job: &Job, produced: &[ProducerOutcome]) -> Vec<i64> {
+    let of = |slot: usize| produced.iter().map(|one| one.sequences[slot].end_offset).max();
+    (0..job.layout.slots()).map(|slot| of(slot).unwrap_or(0)).collect()
+}
+
+/// Requests the end offsets from all leaders at once.
 pub(super) struct LogEnds {
     layout: Arc<Layout>,
     settings: Settings,
     /// The idle connections. A cancelled request takes its connection with it.
     connections: BTreeMap<String, Connection>,
-    leaders: KnownLeaders,
+    pub(super) leaders: KnownLeaders,
+    read_committed: bool,
+    /// Whether producers do not know the offsets of their records, as with `acks=0`.
+    needs_log_ends: bool,
     /// The numbers of calls of `get` that succeeded and that failed.
     pub(super) successes: u64,
     pub(super) errors: u64,
@@ -39,18 +67,20 @@ impl LogEnds {
             settings: args.client(),
             connections: BTreeMap::new(),
             leaders: KnownLeaders::new(servers, args.client(), layout),
+            read_committed: args.isolation_level == Isolation::ReadCommitted,
+            needs_log_ends: args.acks == Acks::None,
             successes: 0,
             errors: 0,
         }
     }
 
-    /// Returns the log end offset of every partition.
+    /// Returns the end of every partition, given the offsets that they are known to have reached.
     ///
     /// # Errors
     /// A broker did not respond or is no longer the leader. The leaders are then refreshed for the
     /// next call.
-    pub(super) async fn get(&mut self) -> Result<Vec<i64>, String> {
-        let ends = self.request_all().await;
+    pub(super) async fn get(&mut self, reached: &[i64]) -> Result<Vec<End>, String> {
+        let ends = self.request_all(reached).await;
         if ends.is_ok() {
             self.successes += 1;
         } else {
@@ -60,43 +90,111 @@ impl LogEnds {
         ends
     }
 
-    /// Like `get`, with retries, because the leaders of a new topic may still be creating its logs.
-    pub(super) async fn first(&mut self) -> Result<Vec<i64>, String> {
+    /// The high watermarks. It retries, because the leaders of a new topic may be creating its logs.
+    pub(super) async fn first(mut self) -> Result<Vec<i64>, String> {
+        (self.read_committed, self.needs_log_ends) = (false, false);
         let until = clock::now() + FIRST_ENDS_TIMEOUT + LOG_CREATION * self.layout.slots() as u32;
         loop {
-            match self.get().await {
+            match self.get(&vec![0; self.layout.slots()]).await {
                 Err(_) if clock::now() < until => timer::sleep(Duration::from_millis(100)).await,
-                done => return done,
+                done => return Ok(done?.iter().map(|end| end.readable).collect()),
             }
         }
     }
 
-    async fn request_all(&mut self) -> Result<Vec<i64>, String> {
-        let layout = Arc::clone(&self.layout);
-        let mut requests: BTreeMap<String, Vec<ListOffsetsTopic>> = BTreeMap::new();
+    async fn request_all(&mut self, reached: &[i64]) -> Result<Vec<End>, String> {
+        let mut by_leader: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         for (slot, leader) in self.leaders.by_slot().iter().enumerate() {
-            let (name, partition_index) = layout.place(slot);
-            let partition =
-                ListOffsetsPartition { partition_index, timestamp: LATEST, ..Default::default() };
-            let topics = requests.entry(leader.clone()).or_default();
-            match topics.last_mut().filter(|topic| topic.name == name) {
-                Some(topic) => topic.partitions.push(partition),
-                None => topics
-                    .push(ListOffsetsTopic { name: name.to_owned(), partitions: vec![partition] }),
+            by_leader.entry(leader.clone()).or_default().push(slot);
+        }
+        let (mut idle, me) = (std::mem::take(&mut self.connections), &*self);
+        let requests = by_leader.into_iter().map(|(leader, slots)| {
+            let known = idle.remove(&leader).filter(|known| !known.is_due_for_renewal());
+            within(REQUEST_TIMEOUT, async move {
+                let mut connection = match known {
+                    Some(connection) => connection,
+                    None => Connection::open(&leader, &me.settings).await?,
+                };
+                let ends = me.request(&mut connection, &slots, reached).await?;
+                Ok::<_, String>((leader, connection, ends))
+            })
+        });
+        let mut all = BTreeMap::new();
+        let responses = RefCell::new(Vec::new());
+        let stored = requests.map(|request| async {
+            let response = request.await;
+            responses.borrow_mut().push(response);
+        });
+        runtime::all(stored.collect()).await;
+        for response in responses.take() {
+            let (leader, connection, ends) = response.ok_or("the request timed out")??;
+            self.connections.insert(leader, connection);
+            all.extend(ends);
+        }
+        Ok(all.into_values().collect())
+    }
+
+    async fn request(
+        &self,
+        connection: &mut Connection,
+        slots: &[usize],
+        reached: &[i64],
+    ) -> Result<Vec<(usize, End)>, String> {
+        let readable = self.readable_ends(connection, slots).await?;
+        let is_open = |slot: &usize| self.needs_log_ends || readable[slot] < reached[*slot];
+        let open: Vec<usize> = slots.iter().copied().filter(is_open).collect();
+        let log_ends = self.log_ends(connection, &open).await?;
+        let end = |&slot: &usize| {
+            let (readable, log_end) = (readable[&slot], log_ends.get(&slot).copied());
+            let target = match log_end {
+                Some(log_end) if self.needs_log_ends => log_end,
+                Some(log_end) => log_end.min(reached[slot]),
+                None => readable.max(reached[slot]),
+            };
+            (slot, End { readable, log_end, target })
+        };
+        Ok(slots.iter().map(end).collect())
+    }
+
+    /// The partition indexes of the sorted `slots`, by topic.
+    fn by_topic(&self, slots: &[usize]) -> Vec<(String, Vec<i32>)> {
+        let place = |slot: &usize| self.layout.place(*slot);
+        let topic = |slots: &[usize]| {
+            (place(&slots[0]).0.to_owned(), slots.iter().map(|slot| place(slot).1).collect())
+        };
+        slots.chunk_by(|a, b| place(a).0 == place(b).0).map(topic).collect()
+    }
+
+    async fn readable_ends(
+        &self,
+        connection: &mut Connection,
+        slots: &[usize],
+    ) -> Result<BTreeMap<usize, i64>, String> {
+        let partition = |partition_index| ListOffsetsPartition {
+            partition_index,
+            timestamp: LATEST,
+            ..Default::default()
+        };
+        let topics = self.by_topic(slots).into_iter().map(|(name, indexes)| ListOffsetsTopic {
+            name,
+            partitions: indexes.into_iter().map(partition).collect(),
+        });
+        let (topics, isolation_level) = (topics.collect(), self.read_committed.into());
+        let request = ListOffsetsRequest { topics, isolation_level, ..Default::default() };
+        let (response, mut ends): (ListOffsetsResponse, _) =
+            (connection.request(&request).await?, BTreeMap::new());
+        for topic in response.topics {
+            for one in topic.partitions.iter().filter(|one| one.error_code == 0 && one.offset >= 0)
+            {
+                let slot = self.layout.slot_of(&topic.name, one.partition_index);
+                ends.extend(slot.map(|slot| (slot, one.offset)));
             }
         }
-        let mut ends = vec![-1; layout.slots()];
-        for (leader, topics) in requests {
-            let response = within(REQUEST_TIMEOUT, self.request(leader, topics)).await;
-            for topic in response.ok_or("the request timed out")??.topics {
-                for partition in topic.partitions.iter().filter(|one| one.error_code == 0) {
-                    if let Some(slot) = layout.slot_of(&topic.name, partition.partition_index) {
-                        ends[slot] = partition.offset;
-                    }
-                }
-            }
-        }
-        match ends.iter().position(|end| *end < 0).map(|slot| layout.place(slot)) {
+        match slots
+            .iter()
+            .find(|slot| !ends.contains_key(slot))
+            .map(|slot| self.layout.place(*slot))
+        {
             None => Ok(ends),
             Some((topic, partition)) => {
                 Err(format!("the log end offset of {topic}-{partition} is unknown"))
@@ -104,18 +202,47 @@ impl LogEnds {
         }
     }
 
-    async fn request(
-        &mut self,
-        leader: String,
-        topics: Vec<ListOffsetsTopic>,
-    ) -> Result<ListOffsetsResponse, String> {
-        let mut connection = match self.connections.remove(&leader) {
-            Some(connection) if !connection.is_due_for_renewal() => connection,
-            _ => Connection::open(&leader, &self.settings).await?,
-        };
-        let response =
-            connection.request(&ListOffsetsRequest { topics, ..Default::default() }).await?;
-        self.connections.insert(leader, connection);
-        Ok(response)
+    /// ListOffsets stops at the high watermark, but the current leader epoch ends at the leader's
+    /// log end offset (KIP-320).
+    async fn log_ends(
+        &self,
+        connection: &mut Connection,
+        slots: &[usize],
+    ) -> Result<BTreeMap<usize, i64>, String> {
+        let mut ends = BTreeMap::new();
+        if slots.is_empty() || connection.version(ApiKey::OffsetForLeaderEpoch, i16::MAX).is_err() {
+            return Ok(ends);
+        }
+        let named = |(name, _)| MetadataRequestTopic { name: Some(name), ..Default::default() };
+        let topics = Some(self.by_topic(slots).into_iter().map(named).collect());
+        let request =
+            MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+        let metadata: MetadataResponse = connection.request(&request).await?;
+        let topics = metadata.topics.into_iter().map(|described| {
+            let topic = described.name.unwrap_or_default();
+            let partitions = described.partitions.iter().filter_map(|one| {
+                let (partition, epoch) = (one.partition_index, Some(one.leader_epoch?));
+                slots.binary_search(&self.layout.slot_of(&topic, partition)?).ok()?;
+                Some(OffsetForLeaderPartition {
+                    partition,
+                    current_leader_epoch: epoch,
+                    leader_epoch: epoch,
+                })
+            });
+            OffsetForLeaderTopic { partitions: partitions.collect(), topic }
+        });
+        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics: topics.collect() };
+        for topic in connection.request::<_, OffsetForLeaderEpochResponse>(&request).await?.topics {
+            for one in topic.partitions {
+                let error = ErrorCode::from_code(one.error_code);
+                if error.is_retriable() {
+                    return Err(format!("{}-{}: {}", topic.topic, one.partition, error.name()));
+                }
+                let slot = self.layout.slot_of(&topic.topic, one.partition);
+                let is_known = error == ErrorCode::None && one.end_offset >= 0;
+                ends.extend(slot.filter(|_| is_known).map(|slot| (slot, one.end_offset)));
+            }
+        }
+        Ok(ends)
     }
 }

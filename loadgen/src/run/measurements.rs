@@ -5,6 +5,8 @@ use crate::options::args::Args;
 use crate::run::broker_limits::BrokerLimits;
 use crate::run::drain::Drain;
 use crate::run::monitor::Monitor;
+use crate::run::received::Received;
+use crate::run::reread::Reread;
 use crate::run::target::Target;
 use crate::verdict::reason::IDLE_CONSUMERS;
 use crate::verdict::result::{
@@ -14,8 +16,6 @@ use crate::workers::consumer::ConsumerOutcome;
 use crate::workers::layout::Layout;
 use crate::workers::producer::ProducerOutcome;
 use crate::workers::progress::Window;
-use crate::workers::reread::StoredRecords;
-use crate::workers::verifier::Seen;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The reason why a run ended early.
@@ -26,16 +26,6 @@ pub(crate) enum AbortReason {
     Unreachable(String),
     /// The cluster rejects all of the load.
     Refused(String),
-}
-
-/// The outcome of rereading all partitions after the load.
-pub(crate) enum Reread {
-    NotRequested,
-    /// A topic is compacted or its `cleanup.policy` is unknown, so missing records may have been
-    /// compacted away.
-    Compacted,
-    Failed(String),
-    Done(StoredRecords),
 }
 
 /// All raw measurements of a run, from which its result is built.
@@ -54,6 +44,7 @@ pub(crate) struct Measurements<'r> {
     pub(crate) window: Window,
     pub(crate) produced: Vec<ProducerOutcome>,
     pub(crate) consumed: Vec<ConsumerOutcome>,
+    pub(crate) received: Received,
     pub(crate) drain: Drain,
     pub(crate) reread: Reread,
     pub(crate) monitor: Monitor<'r>,
@@ -104,6 +95,7 @@ pub(super) fn merge_producers(parts: &[ProducerOutcome]) -> ProducerOutcome {
             *total += part;
         }
         total.racks.add(&part.racks);
+        total.delivery_delay_ns = total.delivery_delay_ns.max(part.delivery_delay_ns);
         total.pace.add(&part.pace);
         total.thread.add(&part.thread);
         total.throttle.add(&part.throttle);
@@ -114,14 +106,11 @@ pub(super) fn merge_producers(parts: &[ProducerOutcome]) -> ProducerOutcome {
     total
 }
 
-/// The merged outcomes of all consumers, with the sequence numbers seen per group, producer and
-/// partition.
+/// The merged outcomes of all consumers.
 pub(super) struct Consumed {
     pub(super) e2e: Latency,
     pub(super) warmup_e2e: Latency,
     pub(super) total: ConsumerOutcome,
-    pub(super) seen: BTreeMap<(usize, usize, u32), Seen>,
-    pub(super) redelivered: u64,
     /// The longest pause of each consumer, in nanoseconds.
     pub(super) pauses_ns: Vec<u64>,
     /// By group, the most records that one of its consumers processed during the measurement.
@@ -154,8 +143,6 @@ pub(super) fn merge_consumers(parts: Vec<ConsumerOutcome>) -> Consumed {
         e2e: Latency::default(),
         warmup_e2e: Latency::default(),
         total: ConsumerOutcome::default(),
-        seen: BTreeMap::new(),
-        redelivered: 0,
         pauses_ns: Vec::new(),
         busiest: BTreeMap::new(),
         idle: BTreeSet::new(),
@@ -190,12 +177,7 @@ pub(super) fn merge_consumers(parts: Vec<ConsumerOutcome>) -> Consumed {
         total.throttle.add(&part.throttle);
         total.thread.add(&part.thread);
         total.racks.add(&part.racks);
-        total.skipped_offsets.extend(part.skipped_offsets);
         total.anomalies.extend(part.anomalies);
-        // Merge the sequence numbers that a group's members saw. They must cover every record.
-        for (key, session) in part.sessions {
-            all.redelivered += all.seen.entry(key).or_default().join(&session);
-        }
     }
     all
 }

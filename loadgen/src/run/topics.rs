@@ -136,19 +136,6 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    /// The retention of each topic, if the run rereads them.
-    pub(super) async fn of_all(
-        connection: &mut Connection,
-        args: &Args,
-        topics: &[TopicView],
-    ) -> BTreeMap<String, Self> {
-        let mut all = BTreeMap::new();
-        for view in topics.iter().filter(|_| args.reads_again()) {
-            all.insert(view.name.clone(), Self::of(&settings_of(connection, &view.name).await));
-        }
-        all
-    }
-
     pub(super) fn of(settings: &BTreeMap<String, String>) -> Self {
         let number =
             |name| settings.get(name).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);

@@ -2,10 +2,11 @@
 
 use crate::options::args::{Acks, Args};
 use crate::run::accounting::keeping_up::ACHIEVED_MIN;
-use crate::run::accounting::waits::SHORT_S;
+use crate::run::accounting::waits::{BRIEF_STALL_S, SHORT_S};
 use crate::run::limits::Limited;
-use crate::run::measurements::{AbortReason, Consumed, Measurements, Reread};
+use crate::run::measurements::{AbortReason, Consumed, Measurements};
 use crate::verdict::assertions::Assertion;
+use crate::verdict::not_verified::NotVerified;
 use crate::verdict::reason::{Cause, Reason};
 use crate::verdict::result::{FaultFound, Lag, Verification};
 use crate::workers::producer::ProducerOutcome;
@@ -28,6 +29,14 @@ const UNSETTLED_S: f64 = 0.25;
 /// A clock error above this fraction of the end-to-end p50 is flagged as large.
 const CLOCK_ERROR_MAX: f64 = 0.1;
 
+/// With `acks=0` and no consumers, the rate at which the leaders received the records, as a fraction
+/// of the rate at which they were sent. Socket buffers can hold several seconds of a load.
+pub(super) fn delivered_share(found: &Measurements<'_>, produced: &ProducerOutcome) -> f64 {
+    let delay_s = produced.delivery_delay_ns as f64 / 1e9;
+    let run_s = found.monitor.warmup_s + found.window.seconds();
+    if delay_s > BRIEF_STALL_S { run_s / (run_s + delay_s) } else { 1.0 }
+}
+
 /// The fraction of the scheduled rate that was acknowledged.
 pub(super) fn schedule_met(found: &Measurements<'_>, produced: &ProducerOutcome) -> f64 {
     let offered = (produced.sent + produced.unsent).max(1);
@@ -35,6 +44,7 @@ pub(super) fn schedule_met(found: &Measurements<'_>, produced: &ProducerOutcome)
     if found.args.plan().is_none() {
         return share(produced.acked_in_window);
     }
+    let share = |records: u64| share(records).min(delivered_share(found, produced));
     let history = &found.monitor.accounting.history;
     let window = history.scheduled_part(found.window);
     let is_brief = window.seconds() < SHORT_S || found.args.num_records.is_some();
@@ -166,6 +176,7 @@ fn faults_injected_late(found: &Measurements<'_>) -> Vec<String> {
 /// Adds the reasons why data loss may have gone undetected.
 fn check_loss_detection(
     found: &Measurements<'_>,
+    verification: &Verification,
     invalid: &mut Vec<Reason>,
     notes: &mut Vec<String>,
 ) {
@@ -175,22 +186,23 @@ fn check_loss_detection(
     if found.args.consumer_count() > 0 && !found.drain.is_complete {
         invalid.push(Cause::NotDrained.with(" within --drain-timeout, so loss is unknown"));
     }
-    match &found.reread {
-        Reread::Failed(why) => {
-            let message = format!("the partitions could not be reread, so loss is unknown: {why}");
-            invalid.push(Cause::Other.with(message));
-        }
-        Reread::Compacted => notes.push(
-            "the final reread was skipped because a topic is compacted or its cleanup.policy is \
-             unknown; records lost after they were consumed are not counted"
-                .to_owned(),
-        ),
-        Reread::Done(kept) if !kept.trimmed.is_empty() => notes.push(format!(
-            "{} partitions deleted their oldest records before the final reread; these records are \
-             not counted as lost",
-            kept.trimmed.len()
-        )),
-        Reread::Done(_) | Reread::NotRequested => {}
+    if let Some(why) = &found.reread.error {
+        let message = format!("the partitions could not be reread, so loss is unknown: {why}");
+        invalid.push(Cause::Other.with(message));
+    }
+    if verification.not_verified.contains_key(&NotVerified::Unconfirmed) {
+        invalid.push(Cause::NotDrained.with(" with the records of acks=0, so loss is unknown"));
+    }
+    if let records @ 1.. = verification.undelivered {
+        let message = format!("groups never received {records} records that the cluster stores");
+        invalid.push(Cause::Other.with(message));
+    }
+    let reread = found.reread.partitions.values().filter(|_| verification.read_again);
+    if let count @ 1.. = reread.filter(|stored| stored.removed(stored.absent) > 0).count() {
+        notes.push(format!(
+            "retention or compaction removed records from {count} partitions before the final \
+             reread; these records are not counted as lost"
+        ));
     }
 }
 
@@ -322,7 +334,7 @@ pub(super) fn invalid_reasons_and_notes(
     invalid.extend(backlog_not_reached(found).map(other));
     invalid.extend(cold_reads_missed(found, verification).map(other));
     notes.extend(faults_injected_late(found));
-    check_loss_detection(found, &mut invalid, &mut notes);
+    check_loss_detection(found, verification, &mut invalid, &mut notes);
     let missing = found.monitor.write_errors();
     notes.extend(missing.map(|why| format!("the result is incomplete: {why}")));
     (invalid, notes)

@@ -1,13 +1,18 @@
-//! Compares the records that producers sent with those that each consumer group received.
+//! Compares the acknowledged records with those that the groups received and the cluster stores.
+//!
+//! A record is lost only if a reread of its partition did not find it, and if neither retention nor
+//! compaction can have removed it. Any other record that loadgen never read is not verified.
 
-use crate::options::args::{Args, Isolation, OffsetReset};
-use crate::run::measurements::{Consumed, Measurements, Reread};
+use crate::options::args::{Acks, Args, GroupProtocol, Isolation};
+use crate::run::measurements::{Consumed, Measurements};
+use crate::run::received::{missing, reads_all};
+use crate::run::reread::Stored;
 use crate::run::topics::Retention;
+use crate::verdict::not_verified::NotVerified;
 use crate::verdict::result::{Anomaly, Pauses, Verification};
 use crate::workers::producer::{ProducerOutcome, SlotNumbers};
-use crate::workers::verifier::{Seen, Span, excuse, joined, length, shared};
+use crate::workers::verifier::{Absent, Records, Seen, joined, length, minus, shared};
 use runtime::clock;
-use std::collections::BTreeMap;
 
 /// Whether retries cannot explain duplicates: the producer is idempotent, and no batch has failed.
 fn is_exact(args: &Args, producer: &ProducerOutcome) -> bool {
@@ -15,90 +20,136 @@ fn is_exact(args: &Args, producer: &ProducerOutcome) -> bool {
     args.is_idempotent() && !has_failed
 }
 
-/// The sequence numbers of failed or aborted records, for which the cluster guaranteed nothing.
-fn excused(numbers: &SlotNumbers) -> Vec<Span> {
-    joined(numbers.failed.iter().chain(&numbers.aborted).copied().collect())
+/// The evidence about one partition.
+struct Partition<'f> {
+    found: &'f Measurements<'f>,
+    slot: usize,
+    /// The acknowledged records that each group has not received.
+    missed: Vec<Records>,
 }
 
-/// The sequence numbers of lost records, by partition and producer. Every group misses a record
-/// that the log lacks, so the spans of one entry can overlap.
-#[derive(Default)]
-struct Lost(BTreeMap<(usize, u32), Vec<Span>>);
+impl Partition<'_> {
+    /// The groups that must receive everything, with the records and the offsets that they missed.
+    fn groups(&self) -> impl Iterator<Item = (&Records, Absent)> {
+        let all = self.missed.iter().enumerate();
+        all.filter(|(group, _)| reads_all(self.found.args, *group)).map(|(group, missed)| {
+            let absent = self.found.received.absent.get(&(group, self.slot));
+            (missed, absent.copied().unwrap_or_default())
+        })
+    }
 
-impl Lost {
-    fn add(&mut self, slot: usize, producer: u32, spans: &[Span]) {
-        if !spans.is_empty() {
-            self.0.entry((slot, producer)).or_default().extend(spans);
+    /// For each producer, all records from the sequence number that `first` returns.
+    fn starting_at(&self, first: impl Fn(&ProducerOutcome) -> Option<u64>) -> Records {
+        let of = |one: &ProducerOutcome| Some((one.number as u32, vec![(first(one)?, u64::MAX)]));
+        Records::of(self.found.produced.iter().filter_map(of))
+    }
+
+    /// With `acks=0`, the records after a producer's last stored one that may still arrive.
+    fn unconfirmed(&self, stored: &Stored) -> Records {
+        self.starting_at(|producer| {
+            let is_open = producer.unconfirmed > 0 || stored.end.log_end.is_none();
+            let next = stored.seen.get(&(producer.number as u32)).map_or(0, Seen::end);
+            (self.found.args.acks == Acks::None && is_open).then_some(next)
+        })
+    }
+
+    /// Returns the records of `gone` that are lost, and how many of the others are lost too.
+    ///
+    /// Retention and compaction leave the offset of a record absent. A reader that missed more
+    /// records than offsets has therefore proved the loss of the difference.
+    fn prove_loss(&self, stored: &Stored, gone: &Records) -> (Records, u64) {
+        let args = self.found.args;
+        let mut readers = vec![(gone.clone(), stored.removed(stored.absent))];
+        // A member of a share group cannot tell which offsets are absent.
+        let groups = self.groups().filter(|_| args.group_protocol != GroupProtocol::Share);
+        readers.extend(groups.map(|(missed, absent)| (gone.within(missed), absent.count())));
+        let mut uncertain = gone.without(&self.starting_at(|producer| {
+            // A retry can store a record after later ones.
+            let is_ordered = args.is_idempotent() || producer.sequences[self.slot].retries == 0;
+            stored.seen.get(&(producer.number as u32))?.intact_from.filter(|_| is_ordered)
+        }));
+        for (missed, _) in readers.iter().filter(|(_, absent)| *absent == 0) {
+            uncertain = uncertain.without(missed);
+        }
+        let excess = |(missed, absent): &(Records, u64)| {
+            missed.within(&uncertain).count().saturating_sub(*absent)
+        };
+        (gone.without(&uncertain), readers.iter().map(excess).max().unwrap_or(0))
+    }
+
+    fn list_lost(&self, lost: &Records, unidentified: u64, verification: &mut Verification) {
+        let (topic, partition) = self.found.layout.place(self.slot);
+        let (kind, topic) = ("lost".to_owned(), topic.to_owned());
+        let group = self.missed.iter().position(|missed| lost.without(missed).count() == 0);
+        let group = group.filter(|_| !verification.read_again);
+        let anomaly = Anomaly { kind, topic, partition, ..Anomaly::default() };
+        verification.anomalies.extend(lost.spans().map(|(producer, (first, end))| Anomaly {
+            group,
+            producer: Some(producer),
+            sequence: Some(first),
+            records: end - first,
+            ..anomaly.clone()
+        }));
+        if unidentified > 0 {
+            verification.anomalies.push(Anomaly { records: unidentified, ..anomaly });
+        }
+        verification.lost += lost.count() + unidentified;
+    }
+
+    /// Why records that no group received were not reread.
+    fn why_not_reread(&self) -> NotVerified {
+        let found = self.found;
+        if found.args.consumer_count() == 0 {
+            NotVerified::NoConsumers
+        } else if found.abort.is_some() || !found.lost_workers.is_empty() {
+            NotVerified::EndedEarly
+        } else if found.drain.is_complete {
+            NotVerified::RereadFailed
+        } else if found.drain.ends.get(self.slot).is_some_and(|end| end.readable < end.target) {
+            NotVerified::NotReadable
+        } else {
+            NotVerified::NotDrained
         }
     }
 
-    /// The number of distinct records.
-    fn count(self) -> u64 {
-        self.0.into_values().map(|spans| length(&joined(spans))).sum()
-    }
-}
-
-/// Lists a producer's lost records in one partition in `verification`. `group` is the group that
-/// never received them, or `None` for the final reread.
-fn list_lost(
-    found: &Measurements<'_>,
-    (group, slot, producer): (Option<usize>, usize, u32),
-    spans: &[Span],
-    verification: &mut Verification,
-) {
-    let (topic, partition) = found.layout.place(slot);
-    verification.anomalies.extend(spans.iter().map(|(first, behind)| Anomaly {
-        kind: "lost".to_owned(),
-        group,
-        topic: topic.to_owned(),
-        partition,
-        offset: None,
-        producer: Some(producer),
-        sequence: Some(*first),
-        records: behind - first,
-    }));
-}
-
-/// Counts the acknowledged records that the final reread did not find. Returns their sequence
-/// numbers by partition and producer, only for partitions with missing records.
-fn count_missing_on_reread(
-    found: &Measurements<'_>,
-    verification: &mut Verification,
-) -> BTreeMap<usize, BTreeMap<u32, Vec<Span>>> {
-    let mut all: BTreeMap<usize, BTreeMap<_, _>> = BTreeMap::new();
-    let Reread::Done(kept) = &found.reread else { return all };
-    verification.read_again = true;
-    for producer in &found.produced {
-        for (slot, numbers) in producer.sequences.iter().enumerate() {
-            let number = producer.number as u32;
-            let gone = kept.missing(slot, number, numbers.sent, &excused(numbers));
-            if !gone.is_empty() {
-                verification.lost += length(&gone);
-                list_lost(found, (None, slot, number), &gone, verification);
-                all.entry(slot).or_default().insert(number, gone);
-            }
+    fn verify(&self, verification: &mut Verification) {
+        let Measurements { produced, reread, .. } = self.found;
+        let mut unread = self.missed[0].clone();
+        self.missed[1..].iter().for_each(|missed| unread = unread.within(missed));
+        let Some(stored) = reread.partitions.get(&self.slot) else {
+            return verification.add_not_verified(self.why_not_reread(), unread.count());
+        };
+        let not_found = missing(produced, self.slot, |producer| stored.seen.get(&producer));
+        let unconfirmed = not_found.within(&unread).within(&self.unconfirmed(stored));
+        verification.add_not_verified(NotVerified::Unconfirmed, unconfirmed.count());
+        verification.complete &= unconfirmed.count() == 0;
+        let gone = not_found.without(&unconfirmed);
+        let (lost, unidentified) = self.prove_loss(stored, &gone);
+        self.list_lost(&lost, unidentified, verification);
+        let removed = gone.without(&lost).within(&unread).count().saturating_sub(unidentified);
+        let deleted = removed.min(stored.absent.skipped * u64::from(stored.may_delete));
+        verification.add_not_verified(NotVerified::Retention, deleted);
+        verification.add_not_verified(NotVerified::Compaction, removed - deleted);
+        for (missed, absent) in self.groups() {
+            let records = missed.without(&not_found).count().saturating_sub(stored.removed(absent));
+            // A truncated log reuses its offsets, and a consumer that is already past them skips
+            // the new records.
+            *match lost.count() + unidentified {
+                0 => &mut verification.undelivered,
+                _ => &mut verification.passed_over,
+            } += records;
         }
     }
-    all
 }
 
-/// The number of offsets that consumers skipped after OFFSET_OUT_OF_RANGE, by group and partition,
-/// if retention can explain them.
-///
-/// On a topic that must still hold every record of the run, a log start offset that moved forward
-/// is data loss, so the result is empty.
-fn skipped_by_retention(
-    found: &Measurements<'_>,
-    consumed: &Consumed,
-) -> BTreeMap<(usize, usize), u64> {
+/// The offsets that consumers skipped after OFFSET_OUT_OF_RANGE, if retention can explain them.
+fn skipped_by_retention(found: &Measurements<'_>) -> u64 {
     let age_ms = u64::try_from(clock::unix_ms() - found.started_unix_ms).unwrap_or(0);
-    let mut skipped = BTreeMap::new();
-    if Retention::of(&found.topic_settings).may_delete(age_ms * 1_000_000) {
-        for (place, offsets) in &consumed.total.skipped_offsets {
-            *skipped.entry(*place).or_default() += offsets;
-        }
-    }
-    skipped
+    let of_first_topic = Retention::of(&found.topic_settings).may_delete(age_ms * 1_000_000);
+    let may_delete =
+        |slot| found.reread.partitions.get(slot).map_or(of_first_topic, |one| one.may_delete);
+    let explained = found.received.absent.iter().filter(|((_, slot), _)| may_delete(slot));
+    explained.map(|(_, absent)| absent.skipped).sum()
 }
 
 fn pauses(pauses_ns: &mut [u64]) -> Pauses {
@@ -107,90 +158,70 @@ fn pauses(pauses_ns: &mut [u64]) -> Pauses {
     Pauses { median_ms: ms(pauses_ns.get(pauses_ns.len() / 2)), longest_ms: ms(pauses_ns.last()) }
 }
 
-/// Compares what each group should have received with what it received.
-pub(super) fn verify(found: &Measurements<'_>, consumed: &mut Consumed) -> Verification {
+/// Counts the received records that a producer had retried, failed or aborted.
+fn count_attempts(found: &Measurements<'_>, verification: &mut Verification) {
     let args = found.args;
-    let mut skipped = skipped_by_retention(found, consumed);
+    for producer in &found.produced {
+        let is_exact = is_exact(args, producer);
+        for (slot, numbers) in producer.sequences.iter().enumerate() {
+            let SlotNumbers { sent, failed, unsure, aborted, .. } = numbers;
+            let tried = joined(failed.iter().chain(unsure).copied().collect());
+            for group in 0..args.groups as usize {
+                let key = (group, slot, producer.number as u32);
+                let Some(seen) = found.received.seen.get(&key) else { continue };
+                if !is_exact {
+                    verification.repeated_by_retry += shared(&seen.repeated, &tried);
+                    // With several requests in flight, later batches may overtake a retried one.
+                    verification.reordered_by_retry +=
+                        length(&seen.late) * u64::from(numbers.retries > 0);
+                }
+                if reads_all(args, group) && verification.complete {
+                    let unseen = seen.missing(*sent, []);
+                    let read = |spans: &Vec<_>| length(&minus(&joined(spans.clone()), &unseen));
+                    verification.unsure_stored += read(failed);
+                    if args.isolation_level == Isolation::ReadCommitted {
+                        verification.aborted_read += read(aborted);
+                    }
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn verify(found: &Measurements<'_>, consumed: &mut Consumed) -> Verification {
+    let (args, total) = (found.args, &mut consumed.total);
     let mut verification = Verification {
         pauses: pauses(&mut consumed.pauses_ns),
-        skipped: skipped.values().sum(),
-        offset_resets: consumed.total.resets,
-        damaged: consumed.total.corrupt,
-        redelivered: consumed.redelivered,
-        assignments: consumed.total.rebalances,
-        foreign: consumed.total.foreign,
+        read_again: args.reads_again() && found.reread.partitions.len() == found.layout.slots(),
+        skipped: skipped_by_retention(found),
+        offset_resets: total.resets,
+        damaged: total.corrupt,
+        redelivered: found.received.redelivered,
+        assignments: total.rebalances,
+        foreign: total.foreign,
         complete: args.consumer_count() > 0
             && found.drain.is_complete
             && found.abort.is_none()
             && found.lost_workers.is_empty(),
-        anomalies: std::mem::take(&mut consumed.total.anomalies),
+        anomalies: std::mem::take(&mut total.anomalies),
         ..Verification::default()
     };
-    let gone = count_missing_on_reread(found, &mut verification);
-    let (empty, mut lost) = (Seen::default(), Lost::default());
-    let (mut by_retry, mut late_by_retry) = (0, 0);
-    let groups = if args.consumer_count() == 0 { 0 } else { args.groups as usize };
-    for group in 0..groups {
-        // A late group that starts at the log end has not seen the earlier records.
-        let partial = args.is_late(group) && args.auto_offset_reset == OffsetReset::Latest;
-        for producer in &found.produced {
-            let is_exact = is_exact(args, producer);
-            for (slot, numbers) in producer.sequences.iter().enumerate() {
-                let key = (group, slot, producer.number as u32);
-                let seen = consumed.seen.get(&key).unwrap_or(&empty);
-                let SlotNumbers { sent, failed, unsure, aborted, .. } = numbers;
-                let (failed, unsure) = (joined(failed.clone()), joined(unsure.clone()));
-                // Duplicates and reordering that the producer's retries caused are not broker
-                // errors.
-                let tried = joined(failed.iter().chain(&unsure).copied().collect());
-                if !is_exact {
-                    by_retry += shared(&seen.repeated, &tried);
-                    // With several requests in flight, later batches may overtake a retried one.
-                    late_by_retry += if numbers.retries > 0 { length(&seen.late) } else { 0 };
-                }
-                if partial || !verification.complete {
-                    continue;
-                }
-                let (unseen, missing) =
-                    (seen.lost(*sent, &[]), seen.lost(*sent, &excused(numbers)));
-                verification.unsure_stored += length(&failed) - shared(&failed, &unseen);
-                if args.isolation_level == Isolation::ReadCommitted {
-                    verification.aborted_read += length(aborted) - shared(aborted, &unseen);
-                }
-                let missing = excuse(missing, skipped.entry((group, slot)).or_default());
-                let Some(gone) = gone.get(&slot) else {
-                    lost.add(slot, key.2, &missing);
-                    list_lost(found, (Some(group), slot, key.2), &missing, &mut verification);
-                    continue;
-                };
-                // A truncated log reuses its offsets, and a consumer that is already past them
-                // skips the new records.
-                let gone = gone.get(&key.2).map_or(0, |gone| shared(&missing, gone));
-                verification.passed_over += length(&missing) - gone;
-            }
-        }
+    count_attempts(found, &mut verification);
+    verification.duplicated = total.duplicates.saturating_sub(verification.repeated_by_retry);
+    verification.out_of_order = total.out_of_order.saturating_sub(verification.reordered_by_retry);
+    for slot in 0..found.layout.slots() {
+        let of = |group| found.received.missing(&found.produced, group, slot);
+        let missed = (0..args.groups.max(1) as usize).map(of).collect();
+        Partition { found, slot, missed }.verify(&mut verification);
     }
-    verification.lost += lost.count();
-    verification.complete &= !matches!(found.reread, Reread::Failed(_));
-    verification.repeated_by_retry = by_retry;
-    verification.duplicated = consumed.total.duplicates.saturating_sub(by_retry);
-    verification.reordered_by_retry = late_by_retry;
-    verification.out_of_order = consumed.total.out_of_order.saturating_sub(late_by_retry);
+    verification.complete &= found.reread.error.is_none();
     verification
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn record_that_several_groups_miss_is_lost_once() {
-        let mut lost = Lost::default();
-        (0..3).for_each(|_| lost.add(0, 0, &[(0, 75)]));
-        // One group misses five more, and another partition and another producer lose one each.
-        lost.add(0, 0, &[(70, 80)]);
-        lost.add(1, 0, &[(0, 1)]);
-        lost.add(0, 1, &[(0, 1)]);
-        assert_eq!(lost.count(), 82);
+impl Verification {
+    fn add_not_verified(&mut self, cause: NotVerified, records: u64) {
+        if records > 0 {
+            *self.not_verified.entry(cause).or_default() += records;
+        }
     }
 }

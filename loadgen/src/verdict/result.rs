@@ -2,6 +2,7 @@
 
 use crate::histogram::{Latency, PERCENTILES};
 use crate::redaction;
+use crate::verdict::not_verified::NotVerified;
 use crate::verdict::periods::Periods;
 use crate::verdict::reason::Reason;
 use model::text::{REDACTED, is_secret_name, redacted};
@@ -530,7 +531,7 @@ pub(crate) struct PlaceLag {
 pub(crate) struct GroupLag {
     /// The number of the group, from 0.
     pub(crate) group: usize,
-    /// The highest lag during the measurement, summed over partitions.
+    /// The highest lag at any instant of the measurement, summed over partitions.
     pub(crate) max_records: Option<i64>,
     /// The mean lag of the samples during the measurement.
     pub(crate) mean_records: Option<f64>,
@@ -572,10 +573,16 @@ pub(crate) struct Batches {
 /// The results of record verification.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Verification {
-    /// Acknowledged records that were missing in the final reread. For partitions that were
-    /// complete or not reread, this counts records that a group never received. A record counts
-    /// once, however many groups missed it.
+    /// Acknowledged records that a reread of their partition did not find, and that neither
+    /// retention nor compaction explains. A record counts once, however many groups missed it.
     pub(crate) lost: u64,
+    /// Acknowledged records that loadgen never read and whose loss it cannot prove, by cause.
+    #[serde(default)]
+    pub(crate) not_verified: BTreeMap<NotVerified, u64>,
+    /// Records that a group never received although their partition stores them and lost none,
+    /// summed over all groups.
+    #[serde(default)]
+    pub(crate) undelivered: u64,
     /// Whether all partitions were reread after the run.
     #[serde(default)]
     pub(crate) read_again: bool,
@@ -613,7 +620,7 @@ pub(crate) struct Verification {
     pub(crate) pauses: Pauses,
     /// Records that this run did not produce.
     pub(crate) foreign: u64,
-    /// Whether consumers reached the log end, so that the loss count is reliable.
+    /// Whether consumers passed the last record of the run, so that the loss count is reliable.
     pub(crate) complete: bool,
     /// The first anomalies of each consumer, and every range of lost records.
     pub(crate) anomalies: Vec<Anomaly>,

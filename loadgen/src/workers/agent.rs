@@ -38,7 +38,7 @@ use std::time::Duration;
 
 /// The version that a coordinator and its agents must share. The protocol's number rises whenever a
 /// message changes.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " with agent protocol 2");
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " with agent protocol 3");
 /// The number of round trips used to estimate an agent's clock offset.
 const PINGS: u64 = 40;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,7 +10,7 @@ use crate::workers::progress::{Interval, Kind, PartitionPlace, Progress, Window}
 use crate::workers::thread_load::ThreadLoad;
 use crate::workers::throttle::Throttled;
 use crate::workers::uncommitted::Application;
-use crate::workers::verifier::Seen;
+use crate::workers::verifier::{Absent, Seen};
 use client::{Connection, end_offsets};
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
@@ -58,10 +58,8 @@ pub(crate) struct ConsumerOutcome {
     pub(crate) throttle: Throttled,
     /// Offset resets after OFFSET_OUT_OF_RANGE.
     pub(crate) resets: u64,
-    /// The total number of offsets that resets after OFFSET_OUT_OF_RANGE skipped. `skipped_offsets`
-    /// lists them by group and partition.
-    pub(crate) skipped: u64,
-    pub(crate) skipped_offsets: Vec<((usize, usize), u64)>,
+    /// The absent offsets of each partition that had any, or an offset reset.
+    pub(crate) absent: BTreeMap<usize, Absent>,
     pub(crate) errors: BTreeMap<String, u64>,
     /// The error counts since the last per-second report to the main thread. `errors` includes
     /// them.
@@ -78,7 +76,7 @@ pub(crate) struct ConsumerOutcome {
     pub(crate) anomalies: Vec<Anomaly>,
     /// The sequence numbers seen in the current assignment, by partition and producer.
     #[serde(skip)]
-    pub(super) seen: BTreeMap<(usize, u32), Seen>,
+    pub(crate) seen: BTreeMap<(usize, u32), Seen>,
     /// The sequence numbers seen in each past assignment, by group, partition and producer.
     pub(crate) sessions: Vec<((usize, usize, u32), Seen)>,
 }
@@ -99,16 +97,23 @@ impl ConsumerOutcome {
 
     /// Records an offset reset that moved the group's position in a partition by `by` offsets,
     /// which is negative for a move backwards.
-    pub(super) fn on_reset(&mut self, (group, slot): (usize, usize), by: i64) {
+    pub(crate) fn on_reset(&mut self, (group, slot): (usize, usize), by: i64) {
         self.resets += 1;
-        if let Ok(skipped) = u64::try_from(by) {
-            self.skipped += skipped;
-            self.skipped_offsets.push(((group, slot), skipped));
+        self.absent_in(slot).skipped += u64::try_from(by).unwrap_or(0);
+        if by >= 0 {
             return;
         }
         // Records that arrive again after a backward offset reset are redelivered, not duplicated.
         let seen = self.seen.extract_if((slot, 0)..=(slot, u32::MAX), |_, _| true);
         self.sessions.extend(seen.map(|((_, producer), seen)| ((group, slot, producer), seen)));
+    }
+
+    /// Returns the counts of a partition whose offsets are not consecutive at the current position.
+    pub(super) fn absent_in(&mut self, slot: usize) -> &mut Absent {
+        for (_, seen) in self.seen.range_mut((slot, 0)..=(slot, u32::MAX)) {
+            seen.intact_from = None;
+        }
+        self.absent.entry(slot).or_default()
     }
 
     pub(super) fn count(&mut self, why: String) {

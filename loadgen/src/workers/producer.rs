@@ -98,6 +98,11 @@ pub(crate) struct ProducerOutcome {
     /// The error counts since the last per-second report to the main thread. `errors` includes
     /// them.
     pub(super) errors_interval: BTreeMap<String, u64>,
+    /// With `acks=0`, the leaders that have not confirmed that they processed the last request.
+    pub(crate) unconfirmed: u64,
+    /// With `acks=0` and no consumers, the time for which requests kept arriving at the leaders
+    /// after the last one was sent.
+    pub(crate) delivery_delay_ns: u64,
     pub(crate) transactions: TransactionsEnded,
     /// The periods without acknowledgements. Recorded only in a run with faults.
     pub(crate) stalls: Vec<Stall>,
@@ -139,6 +144,8 @@ pub(crate) struct SlotNumbers {
     pub(crate) aborted: Vec<Span>,
     /// The number of acknowledged records.
     pub(crate) acked: u64,
+    /// The offset after the highest acknowledged record, or 0 with `acks=0`.
+    pub(crate) end_offset: i64,
     /// The number of retried batches, which later batches may have overtaken.
     pub(crate) retries: u64,
 }

@@ -53,8 +53,7 @@ impl Producer {
         sender.flush();
         accumulator.count_unsent(&sender);
         sender.drain().await;
-        sender.request_confirmations();
-        sender.drain().await;
+        sender.confirm().await;
         end_transaction(&sender, &mut accumulator).await;
         sender.send_interval(sender.producer.progress.second_at(clock::now()));
         Ok(sender.close())

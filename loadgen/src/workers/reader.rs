@@ -10,7 +10,7 @@ use wire::header::{finish_frame, read_response_header};
 /// The highest Fetch version that identifies topics by name, as loadgen does.
 const FETCH_VERSION_MAX: i16 = 12;
 /// The fetch limits for reading existing records as fast as possible.
-pub(super) const BULK_LIMITS: FetchLimits = FetchLimits {
+pub(crate) const BULK_LIMITS: FetchLimits = FetchLimits {
     max_wait_ms: 500,
     min_bytes: 1,
     max_bytes: 50 * 1024 * 1024,

@@ -199,6 +199,20 @@ impl RecordProcessor<'_> {
             return;
         }
         request.1 = batch.last_offset().0 + 1;
+        self.take_records(batch, (slot, from), outcome);
+        let offsets = request.1.abs_diff(from.min(batch.base_offset().0));
+        let gaps = offsets.saturating_sub(batch.record_count().max(0) as u64);
+        if gaps > 0 && self.acquired.is_none() {
+            outcome.absent_in(slot).gaps += gaps;
+        }
+    }
+
+    fn take_records(
+        &mut self,
+        batch: RecordBatch<'_>,
+        (slot, from): (usize, i64),
+        outcome: &mut ConsumerOutcome,
+    ) {
         let consumer = self.consumer;
         let base = batch.base_offset().0;
         if !batch.crc_matches() {
@@ -252,7 +266,8 @@ impl RecordProcessor<'_> {
                 if let Some((producer, seen)) = current.take() {
                     outcome.seen.insert((slot, producer), seen);
                 }
-                let seen = outcome.seen.remove(&(slot, envelope.producer)).unwrap_or_default();
+                let mut seen = outcome.seen.remove(&(slot, envelope.producer)).unwrap_or_default();
+                seen.intact_from.get_or_insert(envelope.sequence);
                 current = Some((envelope.producer, seen));
             }
             let seen = &mut current.as_mut().expect("set above").1;

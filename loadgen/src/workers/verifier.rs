@@ -15,6 +15,51 @@ pub(crate) struct Seen {
     pub(crate) repeated: Vec<Span>,
     /// The numbers that were seen after a higher one.
     pub(crate) late: Vec<Span>,
+    /// The first number that was seen after the partition's last absent offset.
+    #[serde(skip)]
+    pub(crate) intact_from: Option<u64>,
+}
+
+/// The offsets of a partition that a reader passed without receiving anything.
+#[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Absent {
+    /// The offsets that it skipped after OFFSET_OUT_OF_RANGE.
+    pub(crate) skipped: u64,
+    /// The offsets that were missing within and between batches.
+    pub(crate) gaps: u64,
+}
+
+impl Absent {
+    pub(crate) fn count(self) -> u64 {
+        self.skipped + self.gaps
+    }
+}
+
+/// Some records of one partition, as sorted and disjoint spans by producer.
+#[derive(Clone)]
+pub(crate) struct Records(BTreeMap<u32, Vec<Span>>);
+
+impl Records {
+    pub(crate) fn of(spans: impl Iterator<Item = (u32, Vec<Span>)>) -> Self {
+        Self(spans.filter(|(_, spans)| !spans.is_empty()).collect())
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.0.values().map(|spans| length(spans)).sum()
+    }
+
+    pub(crate) fn spans(&self) -> impl Iterator<Item = (u32, Span)> {
+        self.0.iter().flat_map(|(producer, spans)| spans.iter().map(|span| (*producer, *span)))
+    }
+
+    pub(crate) fn without(&self, other: &Self) -> Self {
+        let others = |producer| other.0.get(producer).map_or(&[][..], Vec::as_slice);
+        Self::of(self.0.iter().map(|(producer, spans)| (*producer, minus(spans, others(producer)))))
+    }
+
+    pub(crate) fn within(&self, other: &Self) -> Self {
+        self.without(&self.without(other))
+    }
 }
 
 /// Appends a number to `spans`, extending the last span if they are adjacent.
@@ -38,15 +83,18 @@ pub(crate) fn length(spans: &[Span]) -> u64 {
     spans.iter().map(|(first, behind)| behind - first).sum()
 }
 
-/// Removes up to `budget` numbers from the front of `spans`, and deducts them from the budget. Each
-/// offset that a consumer skipped explains at most one missing record.
-pub(crate) fn excuse(spans: Vec<Span>, budget: &mut u64) -> Vec<Span> {
-    let rest = |(first, behind): Span| {
-        let excused = (behind - first).min(*budget);
-        *budget -= excused;
-        (first + excused < behind).then_some((first + excused, behind))
-    };
-    spans.into_iter().filter_map(rest).collect()
+/// The numbers of `spans` that are not in `others`. Both are sorted and disjoint.
+pub(crate) fn minus(spans: &[Span], others: &[Span]) -> Vec<Span> {
+    let mut rest = Vec::new();
+    for &(mut first, end) in spans {
+        let later = &others[others.partition_point(|other| other.1 <= first)..];
+        for other in later.iter().take_while(|other| other.0 < end) {
+            rest.extend((first < other.0).then_some((first, other.0)));
+            first = other.1;
+        }
+        rest.extend((first < end).then_some((first, end)));
+    }
+    rest
 }
 
 /// Sorts the spans and merges those that touch or overlap.
@@ -97,9 +145,9 @@ impl Seen {
         Verdict::OutOfOrder
     }
 
-    /// The lowest sequence number that was seen.
-    pub(crate) fn first(&self) -> Option<u64> {
-        self.ranges().first().map(|(first, _)| *first)
+    /// The number after the highest one that was seen.
+    pub(crate) fn end(&self) -> u64 {
+        self.next
     }
 
     /// The sequence numbers that were seen, as sorted spans.
@@ -141,27 +189,14 @@ impl Seen {
         sum - length(&all)
     }
 
-    /// The numbers below `sent` that were not seen, excluding `failed`. `failed` holds the merged
-    /// spans of unacknowledged records, which carry no guarantee.
-    pub(crate) fn lost(&self, sent: u64, failed: &[Span]) -> Vec<Span> {
-        let tail = (self.next < sent).then_some((self.next, sent));
-        let missing = self.gaps.iter().map(|(&first, &behind)| (first, behind)).chain(tail);
-        let mut lost = Vec::new();
-        for (mut first, behind) in missing {
-            for &(f, b) in failed {
-                if b <= first || f >= behind {
-                    continue;
-                }
-                if first < f {
-                    lost.push((first, f));
-                }
-                first = first.max(b);
-            }
-            if first < behind {
-                lost.push((first, behind));
-            }
-        }
-        lost
+    /// The numbers below `sent` that were not seen and are not `excused`.
+    pub(crate) fn missing<'e>(
+        &self,
+        sent: u64,
+        excused: impl IntoIterator<Item = &'e Span>,
+    ) -> Vec<Span> {
+        let unseen = minus(&[(0, sent)], &self.ranges());
+        minus(&unseen, &joined(excused.into_iter().copied().collect()))
     }
 }
 
@@ -179,18 +214,11 @@ mod tests {
             [InOrder, InOrder, InOrder, OutOfOrder, Duplicate, InOrder, Duplicate]
         );
         // Missing: 3, 5 to 8, and 10, 11.
-        assert_eq!(length(&seen.lost(12, &[])), 7);
-        assert_eq!(seen.lost(12, &[(5, 7), (11, 12)]), [(3, 4), (7, 9), (10, 11)]);
+        assert_eq!(length(&seen.missing(12, &[])), 7);
+        assert_eq!(seen.missing(12, &[(5, 7), (11, 12)]), [(3, 4), (7, 9), (10, 11)]);
         assert_eq!((seen.repeated.len(), length(&seen.late)), (2, 1));
         assert_eq!(shared(&seen.repeated, &[(0, 2)]), 1);
-        assert_eq!(Seen::default().lost(3, &[]), [(0, 3)]);
-    }
-
-    #[test]
-    fn each_skipped_offset_explains_at_most_one_missing_record() {
-        let mut budget = 5;
-        assert_eq!(excuse(vec![(0, 3), (7, 12), (20, 21)], &mut budget), [(9, 12), (20, 21)]);
-        assert_eq!(budget, 0);
+        assert_eq!(Seen::default().missing(3, &[]), [(0, 3)]);
     }
 
     #[test]
@@ -205,9 +233,9 @@ mod tests {
         let mut seen = see(&[0, 1, 2, 3, 8]);
         assert_eq!(seen.join(&see(&[2, 3, 4, 5])), 2);
         assert_eq!(seen.join(&see(&[])), 0);
-        assert_eq!(length(&seen.lost(10, &[])), 3);
+        assert_eq!(length(&seen.missing(10, &[])), 3);
         assert_eq!(seen.join(&see(&[6, 7, 8, 9])), 1);
-        assert_eq!(seen.lost(10, &[]), []);
+        assert_eq!(seen.missing(10, &[]), []);
         assert_eq!(seen.see(9), Verdict::Duplicate);
         assert_eq!(seen.see(10), Verdict::InOrder);
     }

@@ -106,7 +106,9 @@ impl BatchSender {
     ) -> Result<(), String> {
         if self.producer.args.acks.code() == 0 {
             // Only the request of `request_confirmations` has a response.
-            lane.in_flight.borrow_mut().clear();
+            let confirmed = lane.in_flight.borrow_mut().drain(..).count() as u64;
+            let unconfirmed = &mut self.outcome.borrow_mut().unconfirmed;
+            *unconfirmed = unconfirmed.saturating_sub(confirmed);
             self.changed.notify();
             return Ok(());
         }
@@ -198,7 +200,12 @@ impl BatchSender {
             outcome.queue.record(sent_at.since(batch.opened), in_window);
         }
         outcome.acked += in_window;
-        outcome.sequences[batch.slot].acked += batch.planned.len() as u64;
+        let numbers = &mut outcome.sequences[batch.slot];
+        numbers.acked += batch.planned.len() as u64;
+        if offset >= 0 {
+            let end = offset.saturating_add(batch.planned.len() as i64);
+            numbers.end_offset = numbers.end_offset.max(end);
+        }
         if window.contains(now) {
             outcome.acked_in_window += batch.planned.len() as u64;
             // The times are sorted, so this usually stops at the first record.

@@ -88,11 +88,28 @@ impl BatchSender {
         Ok(())
     }
 
-    /// With `acks=0`, asks each leader for a response. A broker handles a connection's requests in
-    /// order, so the response shows that a missing record is lost and not merely late.
-    pub(in crate::workers) fn request_confirmations(&self) {
-        let (args, lanes) = (&self.producer.args, self.lanes.borrow().clone());
-        for lane in lanes.iter().filter(|_| args.acks.code() == 0 && args.consumer_count() > 0) {
+    /// With `acks=0`, waits until the leaders have processed every request. A broker handles a
+    /// connection's requests in order, so the response to a later request confirms that.
+    pub(in crate::workers) async fn confirm(self: &Rc<Self>) {
+        let round_trip = async || {
+            let began = clock::now();
+            self.request_confirmations();
+            self.drain().await;
+            clock::now().since(began)
+        };
+        if self.producer.args.acks.code() != 0 {
+            return;
+        }
+        let took = round_trip().await;
+        if self.producer.args.consumer_count() == 0 {
+            let is_confirmed = self.outcome.borrow().unconfirmed == 0;
+            let when_idle = if is_confirmed { round_trip().await } else { 0 };
+            self.outcome.borrow_mut().delivery_delay_ns = took.saturating_sub(when_idle);
+        }
+    }
+
+    fn request_confirmations(&self) {
+        for lane in self.lanes.borrow().iter() {
             let mut out = Vec::new();
             let Some(socket) = lane.link.borrow_mut().as_mut().map(|link| {
                 link.connection.begin(&mut out, ApiKey::ApiVersions, 0);
@@ -101,6 +118,7 @@ impl BatchSender {
                 continue;
             };
             finish_frame(&mut out, 0, 0);
+            self.outcome.borrow_mut().unconfirmed += 1;
             let request = InFlight { sent_at: clock::now(), batches: Vec::new() };
             lane.in_flight.borrow_mut().push_back(request);
             spawn(async move { drop(socket.send(&mut vec![SharedBytes::copy_of(&out)]).await) });
