@@ -27,15 +27,10 @@ const UNCHECKED: [(&[&str], &str); 12] = [
     (&["cold_reads."], "the stub has no tiered storage"),
     (&["racks."], "the stub has no racks"),
     (&["throttle."], "the stub has no quotas"),
-    (&["transactions.", "verification.aborted_read"], "the stub has no transactions"),
+    (&["transactions."], "the ledger does not count transactions"),
     (
-        &[
-            "verification.offset_resets",
-            "verification.passed_over",
-            "verification.skipped",
-            "verification.anomalies.offset",
-        ],
-        "the stub never deletes, truncates or corrupts a log",
+        &["verification.offset_resets", "verification.anomalies.offset"],
+        "the ledger records neither offset resets nor corruption",
     ),
     (
         &["verification.pauses."],

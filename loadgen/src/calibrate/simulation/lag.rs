@@ -78,22 +78,79 @@ impl Oracle<'_> {
         self.check_drain();
     }
 
+    /// The periods for which a record was certainly pending, and possibly pending, within `period`.
+    fn pending_periods(
+        &self,
+        (record, steps): (&Record, &Steps),
+        done: Bounds,
+        (start, end): (f64, f64),
+    ) -> [Option<(f64, f64)>; 2] {
+        let certain = record.offset.map(|_| (steps.acknowledged.1, done.0));
+        let possible = Some((steps.acknowledged.0, self.ledger.resumed(done.1) + JITTER));
+        [certain, possible].map(|period| {
+            period.map(|(from, to)| (from.max(start), to.min(end))).filter(|(from, to)| from < to)
+        })
+    }
+
+    /// The most records that were pending at any instant of `period`, in each partition and, last,
+    /// in all.
+    fn peaks(&self, period: (f64, f64), done: impl Fn(&Steps) -> Bounds) -> Vec<Bounds> {
+        let all = self.scenario.topics * self.scenario.partitions;
+        let [low, high] = [0, 1].map(|side| {
+            let mut changes = Vec::new();
+            for one in self.records() {
+                if let Some((from, to)) = self.pending_periods(one, done(one.1), period)[side] {
+                    changes.extend([(from, one.0.partition, 1.0), (to, one.0.partition, -1.0)]);
+                }
+            }
+            changes.sort_by(|a, b| a.0.total_cmp(&b.0));
+            let (mut pending, mut peaks) = (vec![0.0; all + 1], vec![0.0f64; all + 1]);
+            for (_, partition, change) in changes {
+                for at in [partition, all] {
+                    pending[at] += change;
+                    peaks[at] = peaks[at].max(pending[at]);
+                }
+            }
+            peaks
+        });
+        low.into_iter().zip(high).map(|(low, high)| Bounds(low, high)).collect()
+    }
+
+    /// The maxima cover every instant of the measurement, and not only the samples.
+    pub(super) fn check_peaks(&mut self, group: usize) {
+        let window = (self.window.0, self.window.1 + 1e-4);
+        let mut unprocessed = self.peaks(window, |steps| steps.processed[group]);
+        let uncommitted = self.peaks(window, |steps| steps.committed[group]).pop();
+        let age = max(self.records().map(|one| {
+            let periods = self.pending_periods(one, one.1.processed[group], window);
+            let [low, high] = periods.map(|it| it.map_or(0.0, |(_, to)| to - one.0.scheduled));
+            Bounds(low, high)
+        }));
+        // loadgen takes the records of a batch as evenly spaced, which they are not in a burst.
+        let uneven = self.ledger.records.iter().filter(|_| self.scenario.has_bursts);
+        let margin = uneven.map(|one| one.scheduled - one.batch_scheduled).fold(0.0, f64::max);
+        for (name, bounds) in [
+            ("max_records", unprocessed.pop().unwrap()),
+            ("max_partition_records", max(unprocessed)),
+            ("max_committed_records", uncommitted.unwrap()),
+            ("max_time_ms", self.in_ms(age.plus(Bounds::around(0.0, margin)))),
+        ] {
+            let path = format!("lag/groups/{group}/{name}");
+            match self.sample_times(self.window.0, self.window.1)[..] {
+                [] => self.equal(&path, Value::Null),
+                _ => self.within(&path, bounds),
+            }
+        }
+    }
+
     fn check_group(&mut self, group: usize, times: &[f64]) {
         let path = format!("lag/groups/{group}");
         self.equal(&format!("{path}/group"), group);
         let samples: Vec<Pending> = times.iter().map(|at| self.unprocessed(group, *at)).collect();
-        let records = || samples.iter().map(Pending::records);
-        for (name, bounds) in [
-            ("max_records", max(records())),
-            ("mean_records", sum(records()).map(|total| total / times.len() as f64)),
-            ("max_partition_records", max(samples.iter().flat_map(|one| one.by_partition.clone()))),
-            ("max_committed_records", max(times.iter().map(|at| self.uncommitted(group, *at)))),
-            ("max_time_ms", self.in_ms(max(samples.iter().map(|one| one.age)))),
-        ] {
-            match times {
-                [] => self.equal(&format!("{path}/{name}"), Value::Null),
-                _ => self.within(&format!("{path}/{name}"), bounds),
-            }
+        let mean = sum(samples.iter().map(Pending::records)).map(|sum| sum / times.len() as f64);
+        match times {
+            [] => self.equal(&format!("{path}/mean_records"), Value::Null),
+            _ => self.within(&format!("{path}/mean_records"), mean),
         }
         let growth = self.unprocessed(group, self.window.1 + 1e-4).records();
         let growth = growth.minus(self.unprocessed(group, self.window.0 + 1e-4).records());
@@ -153,25 +210,11 @@ impl Oracle<'_> {
     }
 
     fn check_partitions(&mut self, times: &[f64]) {
-        let last_ack = self.steps.iter().map(|steps| steps.answered.1).fold(0.0, f64::max);
-        let highest = |times: &[f64]| {
-            let mut highest =
-                vec![Bounds(0.0, 0.0); self.scenario.topics * self.scenario.partitions];
-            for (group, at) in
-                (0..self.scenario.groups).flat_map(|group| times.iter().map(move |at| (group, at)))
-            {
-                let lags = self.unprocessed(group, *at).by_partition;
-                highest.iter_mut().zip(lags).for_each(|(highest, lag)| *highest = highest.max(lag));
-            }
-            highest
-        };
-        // The lag can only fall after the last acknowledgement.
-        let all_times = self.sample_times(self.start, last_ack + self.scenario.lag_interval);
-        for (index, (low, high)) in highest(times).into_iter().zip(highest(&all_times)).enumerate()
-        {
-            if !times.is_empty() {
-                self.within(&format!("partitions/{index}/max_lag_records"), Bounds(low.0, high.1));
-            }
+        let of = |group: usize| self.peaks((0.0, NEVER), |steps| steps.processed[group]);
+        let peaks: Vec<_> = (0..self.scenario.groups).map(of).collect();
+        for index in (0..peaks[0].len() - 1).filter(|_| !times.is_empty()) {
+            let peak = max(peaks.iter().map(|of_group| of_group[index]));
+            self.within(&format!("partitions/{index}/max_lag_records"), peak);
         }
         for (rank, place) in self.reported("lag/worst").as_array().unwrap().iter().enumerate() {
             let (group, partition) =
@@ -191,7 +234,7 @@ impl Oracle<'_> {
         }
     }
 
-    fn check_drain(&mut self) {
+    pub(super) fn check_drain(&mut self) {
         let stored = || self.records().filter(|(record, _)| record.offset.is_some());
         let processed = max(stored().flat_map(|(_, steps)| steps.processed.clone()));
         let acknowledged =

@@ -75,6 +75,21 @@ pub(super) struct Record {
     pub(super) answered: f64,
     pub(super) is_rejected: bool,
     pub(super) offset: Option<i64>,
+    pub(super) is_aborted: bool,
+    /// Whether retention or compaction has removed it.
+    pub(super) is_removed: bool,
+    pub(super) is_fetched: bool,
+}
+
+impl Record {
+    /// Whether the cluster has promised to store the record.
+    pub(super) fn is_promised(&self) -> bool {
+        !self.is_rejected && !self.is_aborted
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.is_promised() && self.offset.is_none()
+    }
 }
 
 /// One assignment of one consumer.
@@ -108,6 +123,8 @@ pub(super) struct Ledger {
     pub(super) batch_bytes: u64,
     pub(super) retries: u64,
     pub(super) retried_records: u64,
+    /// The offsets that retention or compaction has removed, whatever they held.
+    pub(super) removed_offsets: u64,
     /// The periods in which loadgen was suspended.
     pub(super) pauses: Vec<(f64, f64)>,
 }

@@ -8,11 +8,14 @@ mod experiments;
 mod lag;
 mod ledger;
 mod link;
+mod log;
+mod losses;
 mod oracle;
 mod scenario;
 mod slow_runs;
 mod stub;
 mod verdict;
+mod verification;
 mod world;
 
 use crate::calibrate::figures;
@@ -26,7 +29,7 @@ const SEEDS: u64 = 30;
 /// Performs one run, and returns its result and its comparison with the ledger.
 fn run(seed: u64, scenario: &Scenario) -> (Value, Report) {
     let mut command =
-        format!("--bootstrap-server {} --rate {} --assert rate>=0%", server(0), scenario.rate);
+        format!("--bootstrap-server {} {} --assert rate>=0%", server(0), scenario.schedule());
     if scenario.consumers > 0 {
         command += " --assert lag.max<1G --assert lag.time.max<1h";
     }
@@ -74,7 +77,12 @@ impl Report {
 #[test]
 fn figures_and_verdicts_match_the_ledger() {
     let add = |all: &mut Report, one: &Report| all.checked.extend(one.checked.iter().cloned());
-    let one = |seed| check(seed, &Scenario::of_seed(seed)).1;
+    let one = |seed| {
+        let scenario = Scenario::with_logs_of_seed(seed);
+        let (result, report) = run(seed, &scenario);
+        report.assert_right(&scenario, &result);
+        check(seed, &Scenario::of_seed(seed)).1
+    };
     let (mut all, is_complete) = testkit::seeds::run_seeds("loadgen", SEEDS, one, add);
     if is_complete {
         // Few seeds lose records, and none has enough records for the highest percentiles.

@@ -1,6 +1,6 @@
 //! Compares the `result.json` of a run with the figures that follow from the stub's ledger.
 
-use super::ledger::{Bounds, JITTER, Ledger, NEVER, Record, Steps, max, sum};
+use super::ledger::{Bounds, JITTER, Ledger, NEVER, Record, Steps, sum};
 use super::scenario::{BatchFault, Scenario};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -166,6 +166,18 @@ impl<'r> Oracle<'r> {
     }
 
     pub(super) fn compare(mut self) -> Report {
+        self.check_verification();
+        // The ledger has no times for the offsets that a consumer passes without a record.
+        if self.scenario.cluster.cleanup.is_some() || self.scenario.isolation.is_some() {
+            self.require("lag/drain_s", self.has_drained(), "a complete drain");
+            return self.report;
+        }
+        (0..self.scenario.active_groups()).for_each(|group| self.check_peaks(group));
+        // The other figures need a constant rate.
+        if self.scenario.has_bursts {
+            self.check_drain();
+            return self.report;
+        }
         self.check_schedule();
         self.check_throughput();
         self.check_batches();
@@ -173,7 +185,7 @@ impl<'r> Oracle<'r> {
         self.check_own_delay();
         self.check_series();
         self.check_errors();
-        self.check_verification();
+        self.check_commits();
         self.check_lag();
         self.check_verdict();
         self.report
@@ -189,7 +201,7 @@ impl<'r> Oracle<'r> {
         self.equal("options/warmup", format!("{}s", self.scenario.warmup));
         self.within("started_unix_ms", Bounds::around(EPOCH_MS + self.start * 1e3, 2.0));
         self.equal("cluster/brokers", self.scenario.cluster.brokers);
-        self.equal("cluster/replication_factor", 1);
+        self.equal("cluster/replication_factor", self.scenario.cluster.replicas());
         for agent in 0..agents {
             self.within(&format!("agents/{agent}/clock_error_ms"), Bounds(0.0, 1.0));
         }
@@ -221,7 +233,14 @@ impl<'r> Oracle<'r> {
             let consumed = Bounds::around(stored, margin).map(|records| records * groups);
             self.within("throughput/consumed_records", consumed);
         }
-        let acknowledged = self.acknowledged_in(self.window);
+        let acknowledged = match self.delivery_delay() {
+            Some(_) => {
+                let met = self.reported("throughput/schedule_met").as_f64().unwrap();
+                let acknowledged = self.acknowledged_in(self.window);
+                Bounds(acknowledged.0.min(offered * met - 2.0), offered * met + 1.0)
+            }
+            None => self.acknowledged_in(self.window),
+        };
         for (path, records) in [
             ("throughput/sent_per_s", self.sent_in(self.window)),
             ("throughput/consumed_per_s", self.processed_in(self.window)),
@@ -300,7 +319,7 @@ impl<'r> Oracle<'r> {
     /// Whether nothing keeps a record from entering its batch on time.
     fn is_punctual(&self) -> bool {
         let Scenario { pause, buffer_memory, cluster, .. } = self.scenario;
-        let starts_in_time = cluster.round_trip + cluster.startup_delay < 0.11;
+        let starts_in_time = cluster.longest_round_trip() + cluster.startup_delay < 0.11;
         pause.is_none() && buffer_memory.is_none() && starts_in_time
     }
 
@@ -432,35 +451,6 @@ impl<'r> Oracle<'r> {
         }
     }
 
-    /// Each range of lost records starts with a record that the stub lost.
-    fn check_anomalies(&mut self) {
-        for (index, anomaly) in
-            self.reported("verification/anomalies").as_array().unwrap().iter().enumerate()
-        {
-            let number = |name: &str| anomaly[name].as_u64().unwrap_or(u64::MAX);
-            let (partition, first) = (self.partition_of(anomaly), number("sequence"));
-            let is_lost = |sequence| {
-                let record =
-                    self.ledger.known.get(&(partition, number("producer") as u32, sequence));
-                record
-                    .map(|at| &self.ledger.records[*at])
-                    .is_some_and(|one| one.offset.is_none() && !one.is_rejected)
-            };
-            let is_right = (first..first + number("records")).all(is_lost)
-                && number("group") < self.scenario.groups as u64;
-            for name in ["group", "partition", "producer", "sequence", "records"]
-                .into_iter()
-                .filter(|_| anomaly["kind"] == "lost")
-            {
-                self.require(
-                    &format!("verification/anomalies/{index}/{name}"),
-                    is_right,
-                    "lost records",
-                );
-            }
-        }
-    }
-
     /// The index among the run's partitions of the one that an object names.
     pub(super) fn partition_of(&self, object: &Value) -> usize {
         let topic = object["topic"].as_str().unwrap().split('-').nth(2);
@@ -476,51 +466,6 @@ impl<'r> Oracle<'r> {
             let total: u64 = counts.map(|count| count.as_u64().unwrap()).sum();
             let expected = rejected + self.ledger.retried_records;
             self.require(path, total == expected, expected);
-        }
-    }
-
-    fn check_verification(&mut self) {
-        if self.scenario.consumers == 0 || !self.has_drained() {
-            return self.equal("verification/complete", false);
-        }
-        let is_lost = |record: &&Record| !record.is_rejected && record.offset.is_none();
-        let lost = self.ledger.records.iter().filter(is_lost).count();
-        self.equal("verification/lost", lost);
-        self.check_anomalies();
-        if self.scenario.cluster.batch_fault != Some(BatchFault::RejectRetriably) {
-            self.equal("verification/reordered_by_retry", 0);
-        }
-        for name in [
-            "repeated_by_retry",
-            "duplicated",
-            "out_of_order",
-            "damaged",
-            "foreign",
-            "unsure_stored",
-        ] {
-            self.equal(&format!("verification/{name}"), 0);
-        }
-        let assignments = &self.ledger.assignments;
-        let members = self.scenario.groups * self.scenario.consumers;
-        let count = assignments.len() as f64;
-        self.within("verification/assignments", Bounds(count, count + members as f64));
-        let stored = self.ledger.records.iter().filter(|record| record.offset.is_some()).count();
-        let responses = assignments.iter().flat_map(|one| &one.responses);
-        let fetched: usize = responses.map(|(_, records)| records.len()).sum();
-        let again = fetched as f64 - (stored * self.scenario.groups) as f64;
-        self.within("verification/redelivered", Bounds(0.0, again));
-        // A consumer commits only what it has processed.
-        let early = self.ledger.commits.iter().flat_map(|commit| {
-            let covered = self.records().filter(move |(record, _)| {
-                record.partition == commit.partition && record.offset == Some(commit.offset - 1)
-            });
-            covered.map(move |(_, steps)| steps.processed[commit.group].map(|at| at - commit.sent))
-        });
-        let early = max(early).0;
-        if early > JITTER {
-            self.report
-                .mismatches
-                .push(format!("a commit precedes its record's processing by {early} s"));
         }
     }
 }

@@ -33,6 +33,13 @@ pub(super) enum BatchFault {
     RejectRetriably,
 }
 
+/// How the stub removes old records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cleanup {
+    Delete,
+    Compact,
+}
+
 /// The state that a stub's metrics page reports.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Metrics {
@@ -59,11 +66,38 @@ pub(super) struct Cluster {
     pub(super) batch_fault: Option<BatchFault>,
     /// What the metrics page reports.
     pub(super) metrics: Option<Metrics>,
+    /// The additional time that the last broker takes for each response.
+    pub(super) slow_broker: f64,
+    /// The time by which the high watermark follows an append.
+    pub(super) replication_lag: f64,
+    /// The time after the first record at which each log is truncated to its high watermark.
+    pub(super) election_at: Option<f64>,
+    pub(super) cleanup: Option<Cleanup>,
+    /// Whether another producer writes to every partition.
+    pub(super) has_foreign: bool,
+    /// Whether the brokers lack OffsetForLeaderEpoch.
+    pub(super) hides_log_end: bool,
+    /// The number of offsets that a consumer's first fetch from a partition leaves out.
+    pub(super) withheld: i64,
+}
+
+impl Cluster {
+    pub(super) fn replicas(&self) -> usize {
+        if self.replication_lag > 0.0 { self.brokers } else { 1 }
+    }
+
+    pub(super) fn longest_round_trip(&self) -> f64 {
+        self.round_trip + self.slow_broker
+    }
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Scenario {
     pub(super) rate: f64,
+    /// Whether most records come in one burst per second.
+    pub(super) has_bursts: bool,
+    /// The consumers' isolation level, if the producers use transactions.
+    pub(super) isolation: Option<&'static str>,
     pub(super) record_bytes: usize,
     pub(super) warmup: f64,
     /// Whether the run omits `--warmup`, so that loadgen chooses the length.
@@ -107,6 +141,8 @@ impl Scenario {
     pub(super) fn plain() -> Self {
         Self {
             rate: 200.0,
+            has_bursts: false,
+            isolation: None,
             record_bytes: 100,
             warmup: 0.0,
             has_default_warmup: false,
@@ -164,6 +200,61 @@ impl Scenario {
             scenario.disturb(random);
         }
         scenario
+    }
+
+    /// A run in which not every acknowledged record is readable at once, or stays in its log.
+    pub(super) fn with_logs_of_seed(seed: u64) -> Self {
+        let random = &mut Random::new(!seed);
+        let (acks, replication_lag) =
+            (["0", "1", "all"][seed as usize % 3], pick(random, &[0.0, 0.05, 0.4, 1.5]));
+        let cleanup = pick(random, &[None, None, Some(Cleanup::Delete), Some(Cleanup::Compact)]);
+        let retried = (acks != "0").then_some(BatchFault::RejectRetriably);
+        let cluster = Cluster {
+            brokers: pick(random, &[2, 3]),
+            round_trip: pick(random, &[0.0, 0.01, 0.1]),
+            slow_broker: pick(random, &[0.0, 0.0, 0.2]),
+            replication_lag,
+            election_at: pick(random, &[None, None, Some(1.5), Some(3.1)])
+                .filter(|_| acks != "all"),
+            cleanup,
+            has_foreign: random.one_in(3),
+            batch_fault: pick(random, &[None, None, None, Some(BatchFault::Lose), retried]),
+            rebalance_at: random.one_in(6).then_some(1.0),
+            stall: random.one_in(4).then(|| (Stalled::Fetch, period(random, 3.0))),
+            ..Cluster::default()
+        };
+        let has_keys = cleanup == Some(Cleanup::Compact);
+        let isolation = pick(random, &[None, Some("read_committed"), Some("read_uncommitted")]);
+        Self {
+            rate: 100.0,
+            duration: 3.0,
+            has_bursts: random.one_in(4),
+            isolation: isolation.filter(|_| acks == "all"),
+            topics: pick(random, &[1, 1, 2]),
+            partitions: pick(random, &[1, 3]),
+            producers: pick(random, &[1, 2]),
+            groups: pick(random, &[1, 1, 2]),
+            consumers: pick(random, &[1, 2]),
+            acks,
+            late_after: (cleanup.is_some() && !random.one_in(3)).then_some(2.5),
+            lag_interval: 1.0,
+            agents: pick(random, &[0, 0, 0, 0, 2]),
+            other_flags: format!(
+                "--batch-size 1500 {} {}",
+                if has_keys { "--key uniform:20" } else { "" },
+                pick(random, &["", "", "--reread"])
+            ),
+            cluster,
+            ..Self::plain()
+        }
+    }
+
+    /// The flag that sets the rate.
+    pub(super) fn schedule(&self) -> String {
+        match self.has_bursts {
+            true => format!("--rate-profile burst:10,{},100ms,1100ms", self.rate * 10.0),
+            false => format!("--rate {}", self.rate),
+        }
     }
 
     fn disturb(&mut self, random: &mut Random) {
@@ -232,6 +323,9 @@ impl Scenario {
         add((self.processing > 0.0)
             .then(|| format!("--consumer-delay {}us", ms(self.processing * 1e3))));
         add(self.late_after.map(|after| format!("--late-groups 1 --late-after {}ms", ms(after))));
+        add(self.isolation.map(|level| {
+            format!("--transaction-duration-ms 300 --abort-ratio 0.3 --isolation-level {level}")
+        }));
         add(self.scales_consumers.then(|| "--scale-consumers".into()));
         flags
     }

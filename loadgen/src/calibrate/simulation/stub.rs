@@ -2,8 +2,10 @@
 
 use super::coordinator::Group;
 use super::ledger::{Assignment, Commit, JITTER, Ledger, Record, nanos, now};
-use super::scenario::{BatchFault, Cluster};
-use model::{ErrorCode, Offset, RecordBatch, TopicRef};
+use super::log::{Log, Read};
+use super::scenario::{BatchFault, Cleanup, Cluster};
+use crate::workers::reread;
+use model::{ErrorCode, LeaderEpoch, Marker, Offset, Producer, ProducerId, RecordBatch, TopicRef};
 use runtime::notify::Notify;
 use runtime::timer;
 use std::cell::{Cell, RefCell, RefMut};
@@ -16,6 +18,10 @@ use wire::messages::*;
 use wire::primitives::Reader;
 use wire::produce::{self, ProduceRequest, ProduceResult};
 use wire::{ApiKey, api_key::APIS};
+
+/// The seconds between two foreign records of a partition, and between two cleanings of its log.
+const UPKEEP_S: f64 = 0.04;
+const EARLIEST: i64 = -2;
 
 /// What the stub knows about the connection of a request.
 pub(super) struct Peer {
@@ -42,18 +48,15 @@ impl Pipe {
     }
 }
 
-/// A stored batch, with the ledger's indexes of its records.
-struct Batch {
-    base_offset: i64,
-    bytes: Vec<u8>,
-    records: Vec<usize>,
-}
-
 /// The state of one run.
 #[derive(Default)]
 struct Run {
     start: Option<f64>,
-    logs: BTreeMap<usize, Vec<Batch>>,
+    logs: BTreeMap<usize, Log>,
+    next_upkeep: f64,
+    has_elected: bool,
+    /// The records of each producer's open transaction.
+    transactions: BTreeMap<i64, Vec<usize>>,
     groups: BTreeMap<usize, Rc<Group>>,
     has_rebalanced: bool,
     received_batches: u64,
@@ -71,7 +74,7 @@ pub(super) struct Stub {
     /// One ledger for each run, the current one last.
     pub(super) ledgers: RefCell<Vec<Ledger>>,
     run: RefCell<Run>,
-    appended: Notify,
+    appended: Rc<Notify>,
     /// The earliest time at which the next assignment may begin.
     next_assignment: Cell<f64>,
 }
@@ -91,7 +94,7 @@ impl Stub {
             down: Pipe::default(),
             ledgers: RefCell::new(vec![Ledger::default()]),
             run: RefCell::default(),
-            appended: Notify::default(),
+            appended: Rc::default(),
             next_assignment: Cell::new(0.0),
         })
     }
@@ -117,15 +120,43 @@ impl Stub {
         Rc::clone(self.run.borrow_mut().groups.entry(number_in(id)).or_default())
     }
 
-    fn end_offset(&self, partition: usize) -> i64 {
-        let run = self.run.borrow();
-        let last = run.logs.get(&partition).and_then(|log| log.last());
-        last.map_or(0, |batch| batch.base_offset + batch.records.len() as i64)
+    fn log(&self, partition: usize) -> RefMut<'_, Log> {
+        RefMut::map(self.run.borrow_mut(), |run| run.logs.entry(partition).or_default())
     }
 
-    /// When a small response that is ready now reaches loadgen.
-    fn arrival(&self) -> f64 {
-        now() + self.cluster.round_trip / 2.0
+    /// The time in which a small response reaches loadgen.
+    fn delay(&self, peer: &Peer) -> f64 {
+        let is_slow = peer.broker + 1 == self.cluster.brokers;
+        self.cluster.round_trip / 2.0 + if is_slow { self.cluster.slow_broker } else { 0.0 }
+    }
+
+    /// Returns when the high watermark passes what is appended now, and wakes the fetches then.
+    fn replicate(&self) -> f64 {
+        let (at, appended) = (now() + self.cluster.replication_lag, Rc::clone(&self.appended));
+        runtime::spawn(async move {
+            timer::sleep_until(nanos(at + 1e-6)).await;
+            appended.notify();
+        });
+        at
+    }
+
+    /// Applies the election, the foreign records and the cleaning that are due.
+    fn keep_up_logs(&self) {
+        let (run, Cluster { election_at, cleanup, has_foreign, .. }) =
+            (&mut *self.run.borrow_mut(), &self.cluster);
+        let Some(start) = run.start.filter(|_| now() >= run.next_upkeep) else { return };
+        run.next_upkeep = now() + UPKEEP_S;
+        let elects = !run.has_elected && election_at.is_some_and(|at| now() > start + at);
+        run.has_elected |= elects;
+        for log in run.logs.values_mut() {
+            if elects {
+                log.truncate(&mut self.ledger());
+            }
+            if *has_foreign {
+                log.append_foreign(self.replicate());
+            }
+            cleanup.iter().for_each(|cleanup| log.clean(*cleanup, &mut self.ledger()));
+        }
     }
 
     /// Appends the response to `out`, and returns when it reaches loadgen.
@@ -143,12 +174,18 @@ impl Stub {
         if matches!(key, ApiKey::ApiVersions | ApiKey::InitProducerId) && self.start().is_none() {
             timer::sleep_until(nanos(now() + self.cluster.startup_delay)).await;
         }
+        self.keep_up_logs();
         match key {
             ApiKey::Produce => return self.produce(body, version, peer, out),
             ApiKey::Fetch => return Some(self.fetch(body, version, peer, out).await),
-            ApiKey::ApiVersions => api_versions().encode(out, version),
+            ApiKey::ApiVersions => api_versions(&self.cluster).encode(out, version),
             ApiKey::Metadata => self.metadata(request!()).encode(out, version),
-            ApiKey::DescribeConfigs => DescribeConfigsResponse::default().encode(out, version),
+            ApiKey::DescribeConfigs => self.settings().encode(out, version),
+            ApiKey::AddPartitionsToTxn => {
+                AddPartitionsToTxnResponse::default().encode(out, version)
+            }
+            ApiKey::EndTxn => self.end_transaction(&request!()).encode(out, version),
+            ApiKey::OffsetForLeaderEpoch => self.log_ends(request!()).encode(out, version),
             ApiKey::InitProducerId => {
                 self.run.borrow_mut().producer_ids += 1;
                 let producer_id = self.run.borrow().producer_ids;
@@ -176,12 +213,39 @@ impl Stub {
             }
             ApiKey::OffsetCommit => self.commit(request!(), peer).encode(out, version),
             ApiKey::OffsetFetch => {
-                self.fetch_offsets(request!()).await.encode(out, version);
+                self.fetch_offsets(request!(), peer).await.encode(out, version);
                 return Some(now());
             }
             other => panic!("the stub does not implement {other:?}"),
         }
-        Some(self.arrival())
+        Some(now() + self.delay(peer))
+    }
+
+    fn settings(&self) -> DescribeConfigsResponse {
+        let (policy, ms) = match self.cluster.cleanup {
+            None => ("delete", "604800000"),
+            Some(Cleanup::Delete) => ("delete", "500"),
+            Some(Cleanup::Compact) => ("compact", "604800000"),
+        };
+        let mut response = DescribeConfigsResponse::default();
+        response.results.resize_with(1, Default::default);
+        let all = [("cleanup.policy", policy), ("retention.ms", ms), ("retention.bytes", "-1")];
+        response.results[0].configs.resize_with(all.len(), Default::default);
+        for (entry, (name, value)) in response.results[0].configs.iter_mut().zip(all) {
+            (entry.name, entry.value) = (name.to_owned(), Some(value.to_owned()));
+        }
+        response
+    }
+
+    fn end_transaction(&self, request: &EndTxnRequest) -> EndTxnResponse {
+        let (mut run, commit) = (self.run.borrow_mut(), request.committed);
+        let producer = Producer { id: ProducerId(request.producer_id), epoch: 0 };
+        let (marker, at) = (Marker { producer, commit, coordinator_epoch: 0 }, self.replicate());
+        run.logs.values_mut().for_each(|log| log.end_transaction(marker, at));
+        for index in run.transactions.remove(&request.producer_id).unwrap_or_default() {
+            self.ledger().records[index].is_aborted = !commit;
+        }
+        EndTxnResponse::default()
     }
 
     /// Every topic exists. The first topic of another run starts a new ledger.
@@ -196,11 +260,13 @@ impl Stub {
             let partition = |partition_index| {
                 let leader_id =
                     (self.index_of(&name, partition_index) % self.cluster.brokers) as i32;
-                let replica_nodes = vec![leader_id];
+                let replica_nodes = (leader_id..).map(|id| id % self.cluster.brokers as i32);
+                let replica_nodes = replica_nodes.take(self.cluster.replicas()).collect();
                 MetadataPartition {
                     partition_index,
                     leader_id,
                     replica_nodes,
+                    leader_epoch: Some(LeaderEpoch(0)),
                     ..Default::default()
                 }
             };
@@ -219,15 +285,34 @@ impl Stub {
 
     fn list_offsets(&self, request: ListOffsetsRequest) -> ListOffsetsResponse {
         let topic = |ListOffsetsTopic { name, partitions }| {
-            let end = |asked: ListOffsetsPartition| ListOffsetsPartitionResponse {
-                partition_index: asked.partition_index,
-                offset: self.end_offset(self.index_of(&name, asked.partition_index)),
-                ..Default::default()
+            let end = |ListOffsetsPartition { partition_index, timestamp, .. }| {
+                let log = self.log(self.index_of(&name, partition_index));
+                let end = log.readable_end(request.isolation_level == 1);
+                ListOffsetsPartitionResponse {
+                    partition_index,
+                    offset: if timestamp == EARLIEST { log.start } else { end },
+                    ..Default::default()
+                }
             };
             ListOffsetsTopicResponse { partitions: partitions.into_iter().map(end).collect(), name }
         };
         let topics = request.topics.into_iter().map(topic).collect();
         ListOffsetsResponse { topics, ..Default::default() }
+    }
+
+    fn log_ends(&self, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+        let topic = |OffsetForLeaderTopic { topic, partitions }| {
+            let end = |OffsetForLeaderPartition { partition, leader_epoch, .. }| {
+                let end_offset = self.log(self.index_of(&topic, partition)).end;
+                EpochEndOffset { partition, leader_epoch, end_offset, error_code: 0 }
+            };
+            OffsetForLeaderTopicResult {
+                partitions: partitions.into_iter().map(end).collect(),
+                topic,
+            }
+        };
+        let topics = request.topics.into_iter().map(topic).collect();
+        OffsetForLeaderEpochResponse { topics, ..Default::default() }
     }
 
     fn produce(
@@ -239,18 +324,30 @@ impl Stub {
     ) -> Option<f64> {
         let request = ProduceRequest::read(body, version).unwrap();
         self.ledger().requests += 1;
+        let replicated = self.replicate();
+        let arrival = if request.acks == -1 { replicated } else { now() } + self.delay(peer);
         let results = request.partitions().map(|one| {
             let TopicRef::Name(topic) = one.topic else { panic!("loadgen names its topics") };
-            self.append(self.index_of(topic, one.partition), one.records.unwrap(), peer)
+            self.append(
+                self.index_of(topic, one.partition),
+                one.records.unwrap(),
+                peer,
+                (replicated, arrival),
+            )
         });
         produce::put_response(out, version, &request, results, LeaderHints::none());
-        self.appended.notify();
-        (request.acks != 0).then(|| self.arrival())
+        (request.acks != 0).then_some(arrival)
     }
 
-    fn append(&self, partition: usize, bytes: &[u8], peer: &Peer) -> ProduceResult {
-        let (base_offset, records) =
-            (self.end_offset(partition), self.enter(partition, bytes, peer));
+    fn append(
+        &self,
+        partition: usize,
+        bytes: &[u8],
+        peer: &Peer,
+        (replicated, arrival): (f64, f64),
+    ) -> ProduceResult {
+        let base_offset = self.log(partition).end;
+        let records = self.enter(partition, bytes, peer);
         let (mut run, mut ledger) = (self.run.borrow_mut(), self.ledger());
         run.start.get_or_insert(ledger.records[0].scheduled);
         run.received_batches += 1;
@@ -265,9 +362,10 @@ impl Stub {
                 _ => fault = Some(BatchFault::RejectRetriably),
             }
         }
+        run.transactions.entry(batch.producer_id()).or_default().extend(&records);
         for (index, offset) in records.iter().zip(base_offset..) {
             let record = &mut ledger.records[*index];
-            (record.last_sent, record.answered) = (peer.sent, self.arrival());
+            (record.last_sent, record.answered) = (peer.sent, arrival);
             record.is_rejected = fault.is_some_and(|fault| fault != BatchFault::Lose);
             record.offset = fault.is_none().then_some(offset);
         }
@@ -281,10 +379,7 @@ impl Stub {
                 return ProduceResult::refused(ErrorCode::NotEnoughReplicas, None);
             }
             Some(BatchFault::Lose) => {}
-            None => {
-                let bytes = [&base_offset.to_be_bytes(), &bytes[8..]].concat();
-                run.logs.entry(partition).or_default().push(Batch { base_offset, bytes, records });
-            }
+            None => run.logs.entry(partition).or_default().append(bytes, &records, replicated),
         }
         ProduceResult::appended(Offset(base_offset), Offset(0), -1)
     }
@@ -316,36 +411,28 @@ impl Stub {
     async fn fetch(&self, body: Reader<'_>, version: i16, peer: &Peer, out: &mut Vec<u8>) -> f64 {
         let (request, ledger) =
             (FetchRequest::read(body, version).unwrap(), self.ledgers.borrow().len());
-        let asked = request.partitions().map(|one| {
+        let read_committed = request.isolation_level == 1;
+        let is_reread = request.max_wait_ms == reread::WAIT_MS;
+        let wanted = request.partitions().map(|one| {
             let TopicRef::Name(topic) = one.topic else { panic!("loadgen names its topics") };
-            (
-                self.index_of(topic, one.partition),
-                one.fetch_offset,
-                one.partition_max_bytes as usize,
-            )
+            let from = one.fetch_offset.max(if is_reread { 0 } else { self.cluster.withheld });
+            (self.index_of(topic, one.partition), from, one.partition_max_bytes as usize)
         });
-        let asked: Vec<_> = asked.collect();
-        let has_data =
-            || asked.iter().any(|(at, from, _)| self.end_offset(*at) > *from).then_some(());
+        let wanted: Vec<_> = wanted.collect();
+        let has_data = || {
+            let has = |(at, from, _): &_| self.log(*at).readable_end(read_committed) > *from;
+            wanted.iter().any(has).then_some(())
+        };
         let deadline = nanos(now() + f64::from(request.max_wait_ms) / 1e3);
         timer::before(Some(deadline), self.appended.until(has_data)).await;
-        let (run, mut parts, mut records) = (self.run.borrow(), Vec::new(), Vec::new());
-        for (partition, from, bytes_max) in &asked {
-            let (log, mut bytes) = (run.logs.get(partition).map_or(&[][..], |log| log), Vec::new());
-            let read = |batch: &Batch| batch.base_offset + batch.records.len() as i64 <= *from;
-            for batch in &log[log.partition_point(read)..] {
-                if !bytes.is_empty() && bytes.len() + batch.bytes.len() > *bytes_max {
-                    break;
-                }
-                bytes.extend_from_slice(&batch.bytes);
-                records
-                    .extend(batch.records.iter().skip((from - batch.base_offset).max(0) as usize));
-            }
-            parts.push(bytes);
-        }
-        let result = |part: &Vec<u8>| FetchResult {
-            records_bytes: part.len() as _,
-            ..FetchResult::refused(ErrorCode::None)
+        let read = |&(partition, from, bytes_max): &(usize, i64, usize)| match self.log(partition) {
+            log if from < log.start => (ErrorCode::OffsetOutOfRange, Read::default()),
+            log => (ErrorCode::None, log.read(from, bytes_max, read_committed)),
+        };
+        let parts: Vec<_> = wanted.iter().map(read).collect();
+        let result = |(error, part): &(ErrorCode, Read)| FetchResult {
+            records_bytes: part.bytes.len(),
+            ..FetchResult::refused(*error)
         };
         let (head, mut marks) =
             (FetchHead { error: ErrorCode::None, session_id: 0, included: None }, Vec::new());
@@ -356,18 +443,23 @@ impl Stub {
             &request,
             head,
             results,
-            |_| &[],
+            |index| &parts[index].1.aborted,
             hints,
             |at| marks.push(at),
         );
-        for (at, part) in marks.into_iter().zip(parts).rev() {
+        for (at, (_, part)) in marks.into_iter().zip(&parts).rev() {
             let rest = out.split_off(at);
-            out.extend_from_slice(&[part, rest].concat());
+            out.extend_from_slice(&[&part.bytes[..], &rest].concat());
         }
-        let left = self.down.carry(out.len(), self.cluster.fetch_bandwidth);
-        let arrival = left + self.cluster.round_trip / 2.0;
+        let arrival = self.down.carry(out.len(), self.cluster.fetch_bandwidth) + self.delay(peer);
         let ledger = &mut self.ledgers.borrow_mut()[ledger - 1];
-        ledger.assignments[peer.assignment.unwrap()].responses.push((arrival, records));
+        let records: Vec<_> = parts.into_iter().flat_map(|(_, part)| part.records).collect();
+        records.iter().for_each(|index| ledger.records[*index].is_fetched = true);
+        if !is_reread {
+            let responses = &mut ledger.assignments[peer.assignment.unwrap()].responses;
+            let earlier = responses.partition_point(|(at, _)| *at <= arrival);
+            responses.insert(earlier, (arrival, records));
+        }
         arrival
     }
 
@@ -385,7 +477,8 @@ impl Stub {
     }
 
     fn commit(&self, request: OffsetCommitRequest, peer: &Peer) -> OffsetCommitResponse {
-        let (group, sent, answered) = (number_in(&request.group_id), peer.sent, self.arrival());
+        let (group, sent, answered) =
+            (number_in(&request.group_id), peer.sent, now() + self.delay(peer));
         for topic in &request.topics {
             for one in &topic.partitions {
                 let partition = self.index_of(&topic.name, one.partition_index);
@@ -400,8 +493,8 @@ impl Stub {
     /// Returns at the time at which the response reaches loadgen. A member's request begins an
     /// assignment. Assignments begin one at a time and while loadgen runs, so that each new
     /// connection belongs to the last one.
-    async fn fetch_offsets(&self, request: OffsetFetchRequest) -> OffsetFetchResponse {
-        timer::sleep_until(nanos(self.arrival())).await;
+    async fn fetch_offsets(&self, request: OffsetFetchRequest, peer: &Peer) -> OffsetFetchResponse {
+        timer::sleep_until(nanos(now() + self.delay(peer))).await;
         while request.topics.is_some() && now() < self.assignment_time() {
             timer::sleep_until(nanos(self.assignment_time() + 1e-6)).await;
         }
@@ -438,7 +531,7 @@ impl Stub {
 }
 
 /// The stub uses the versions that name one group or coordinator per request.
-fn api_versions() -> ApiVersionsResponse {
+fn api_versions(cluster: &Cluster) -> ApiVersionsResponse {
     let range = |api: &wire::api_key::Api| ApiVersion {
         api_key: api.key as i16,
         min_version: api.version_min,
@@ -448,5 +541,7 @@ fn api_versions() -> ApiVersionsResponse {
             _ => api.version_max,
         },
     };
-    ApiVersionsResponse { api_keys: APIS.iter().map(range).collect(), ..Default::default() }
+    let hidden = cluster.hides_log_end.then_some(ApiKey::OffsetForLeaderEpoch);
+    let apis = APIS.iter().filter(|api| Some(api.key) != hidden);
+    ApiVersionsResponse { api_keys: apis.map(range).collect(), ..Default::default() }
 }

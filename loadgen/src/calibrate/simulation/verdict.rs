@@ -1,9 +1,9 @@
 //! The verdict that follows from the stub's ledger. Where the ledger shows neither a clear shortfall
 //! nor a clear steady state, either verdict is right.
 
-use super::ledger::{Bounds, max};
+use super::ledger::{Bounds, Record, max};
 use super::oracle::Oracle;
-use super::scenario::BatchFault;
+use super::scenario::{BatchFault, Scenario};
 
 /// Whether one side of a run kept up with its input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +85,24 @@ impl Oracle<'_> {
         scenario.scales_consumers || scenario.late_after.is_some() && group + 1 == scenario.groups
     }
 
+    /// With `acks=0` and no consumer, the seconds for which records kept arriving after the last one
+    /// was sent. It is `None` if they arrived in time.
+    pub(super) fn delivery_delay(&self) -> Option<f64> {
+        let Scenario { acks, consumers, cluster, .. } = self.scenario;
+        let last = |of: fn(&Record) -> f64| self.ledger.records.iter().map(of).fold(0.0, f64::max);
+        let delay = last(|one| one.answered) - last(|one| one.sent) - cluster.round_trip;
+        (*acks == "0" && *consumers == 0 && delay > 0.4).then_some(delay)
+    }
+
     pub(super) fn check_verdict(&mut self) {
+        if let Some(delay) = self.delivery_delay() {
+            let run = self.scenario.warmup + self.scenario.duration;
+            if delay > 0.6 && self.scenario.pause.is_none() {
+                self.within("throughput/schedule_met", Bounds::around(run / (run + delay), 0.03));
+                self.equal("exit_code", 4);
+            }
+            return;
+        }
         let (scenario, producers) = (self.scenario, self.producer_pace());
         self.check_schedule_met(producers);
         let (mut paces, mut is_slow_application) = (vec![producers], false);
@@ -110,8 +127,9 @@ impl Oracle<'_> {
         let is_disturbed = cluster.produce_bandwidth.is_some()
             || cluster.stall.is_some()
             || cluster.batch_fault.is_some()
+            || cluster.replication_lag > 0.0
             || cluster.startup_delay > 0.0;
-        if producers == Pace::FellBehind && !is_disturbed && cluster.round_trip < 0.3 {
+        if producers == Pace::FellBehind && !is_disturbed && cluster.longest_round_trip() < 0.3 {
             self.require("own_limit", !limit.is_empty(), "a limit, because the cluster has none");
         }
         let has_loss = self.reported("verification/lost") != 0;

@@ -1,0 +1,96 @@
+//! Runs in which a record is missing, with and without proof that the cluster lost it.
+
+use super::scenario::{BatchFault, Cleanup, Cluster, Period, Scenario, Stalled};
+use super::{check, plain_cluster, result_of, with};
+use serde_json::{Value, json};
+
+fn lagging(replication_lag: f64) -> Cluster {
+    Cluster { brokers: 3, replication_lag, ..plain_cluster() }
+}
+
+fn lost_and_causes(result: &Value) -> (u64, Vec<&str>) {
+    let causes = result["verification"]["not_verified"].as_object().unwrap();
+    (result["verification"]["lost"].as_u64().unwrap(), causes.keys().map(String::as_str).collect())
+}
+
+#[test]
+fn records_above_the_high_watermark_are_not_lost() {
+    for acks in ["0", "1"] {
+        let (result, _) = check(1, &Scenario { acks, ..with(lagging(3.0)) });
+        assert_eq!(result["verification"]["read_again"], false);
+        let flags = "--rate 50 --drain-timeout 3s";
+        let result = result_of(1, flags, &Scenario { acks, ..with(lagging(100.0)) });
+        assert_eq!(result["verification"]["not_verified"], json!({"not_readable": 200}));
+        assert_eq!(result["exit_code"], 4);
+    }
+}
+
+#[test]
+fn truncated_tail_is_lost_only_if_the_leader_reports_its_log_end() {
+    for (acks, cause) in [("0", "unconfirmed"), ("1", "not_readable")] {
+        let cluster = Cluster { election_at: Some(4.1), ..lagging(1.0) };
+        assert_eq!(check(1, &Scenario { acks, ..with(cluster.clone()) }).0["exit_code"], 3);
+        let hidden = Scenario { acks, ..with(Cluster { hides_log_end: true, ..cluster }) };
+        let result = result_of(1, "--rate 50 --drain-timeout 5s", &hidden);
+        assert_eq!((lost_and_causes(&result), &result["exit_code"]), ((0, vec![cause]), &json!(4)));
+    }
+}
+
+#[test]
+fn removed_records_are_not_verified_and_hide_no_loss() {
+    for (cleanup, cause) in [(Cleanup::Compact, "compaction"), (Cleanup::Delete, "retention")] {
+        for (batch_fault, exit_code) in [(None, 0), (Some(BatchFault::Lose), 3)] {
+            let cluster = Cluster { cleanup: Some(cleanup), batch_fault, ..plain_cluster() };
+            let other_flags = "--key uniform:20".to_owned();
+            let (result, _) =
+                check(1, &Scenario { late_after: Some(3.0), other_flags, ..with(cluster) });
+            assert_eq!(lost_and_causes(&result).1, [cause]);
+            assert_eq!(result["exit_code"], exit_code);
+        }
+    }
+}
+
+#[test]
+fn removed_foreign_records_hide_no_loss_that_a_group_has_seen() {
+    let lossy = Cluster { batch_fault: Some(BatchFault::Lose), ..plain_cluster() };
+    let cluster = Cluster { cleanup: Some(Cleanup::Delete), has_foreign: true, ..lossy };
+    assert_eq!(check(1, &with(cluster)).0["verification"]["not_verified"], json!({}));
+}
+
+#[test]
+fn foreign_records_do_not_prolong_the_drain() {
+    let cluster = Cluster { has_foreign: true, round_trip: 0.3, ..lagging(0.05) };
+    let busy =
+        Scenario { partitions: 3, consumers: 2, agents: 2, max_in_flight: 100, ..with(cluster) };
+    assert_eq!(check(1, &busy).0["outcome"], "passed");
+}
+
+#[test]
+fn stored_records_that_a_group_never_received_are_undelivered() {
+    let result = result_of(1, "--rate 10", &with(Cluster { withheld: 7, ..plain_cluster() }));
+    assert_eq!(lost_and_causes(&result), (0, vec![]));
+    assert_eq!([&result["verification"]["undelivered"], &result["exit_code"]], [7, 4]);
+}
+
+#[test]
+fn records_that_a_hung_broker_has_not_read_are_not_lost_with_acks_0() {
+    let stall = Some((Stalled::Produce, Period::once(3.0, 50.0)));
+    let hung = Scenario { acks: "0", ..with(Cluster { stall, ..plain_cluster() }) };
+    let result = result_of(1, "--rate 50 --drain-timeout 5s", &hung);
+    assert_eq!(lost_and_causes(&result), (0, vec!["unconfirmed"]));
+}
+
+#[test]
+fn records_that_wait_in_socket_buffers_do_not_meet_the_schedule_with_acks_0() {
+    for (bandwidth, outcome) in [(None, "passed"), (Some(12_000.0), "overloaded")] {
+        let cluster = Cluster { round_trip: 0.3, produce_bandwidth: bandwidth, ..plain_cluster() };
+        let (result, _) = check(1, &Scenario { acks: "0", consumers: 0, ..with(cluster) });
+        assert_eq!(result["outcome"], outcome);
+    }
+}
+
+#[test]
+fn maximum_lag_includes_the_peaks_between_samples() {
+    let bursts = Scenario { has_bursts: true, lag_interval: 2.0, ..Scenario::plain() };
+    check(1, &Scenario { processing: 0.003, ..bursts });
+}
