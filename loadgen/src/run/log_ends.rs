@@ -41,7 +41,9 @@ pub(super) struct End {
 
 /// The offset after the highest acknowledged record of each partition.
 pub(super) fn acknowledged_ends(job: &Job, produced: &[ProducerOutcome]) -> Vec<i64> {
-    let of = |slot: usize| produced.iter().map(|one| one.sequences[slot].end_offset).max();
+    let of = |slot: usize| {
+        produced.iter().filter_map(|one| Some(one.sequences.get(slot)?.end_offset)).max()
+    };
     (0..job.layout.slots()).map(|slot| of(slot).unwrap_or(0)).collect()
 }
 

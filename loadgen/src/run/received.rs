@@ -69,9 +69,9 @@ pub(super) fn missing<'s>(
     seen: impl Fn(u32) -> Option<&'s Seen>,
 ) -> Records {
     let nothing = Seen::default();
-    Records::of(produced.iter().map(|producer| {
-        let (number, numbers) = (producer.number as u32, &producer.sequences[slot]);
+    Records::of(produced.iter().filter_map(|producer| {
+        let (number, numbers) = (producer.number as u32, producer.sequences.get(slot)?);
         let excused = numbers.failed.iter().chain(&numbers.aborted);
-        (number, seen(number).unwrap_or(&nothing).missing(numbers.sent, excused))
+        Some((number, seen(number).unwrap_or(&nothing).missing(numbers.sent, excused)))
     }))
 }

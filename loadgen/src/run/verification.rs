@@ -65,7 +65,8 @@ impl Partition<'_> {
         readers.extend(groups.map(|(missed, absent)| (gone.within(missed), absent.count())));
         let mut uncertain = gone.without(&self.starting_at(|producer| {
             // A retry can store a record after later ones.
-            let is_ordered = args.is_idempotent() || producer.sequences[self.slot].retries == 0;
+            let is_ordered =
+                args.is_idempotent() || producer.sequences.get(self.slot)?.retries == 0;
             stored.seen.get(&(producer.number as u32))?.intact_from.filter(|_| is_ordered)
         }));
         for (missed, _) in readers.iter().filter(|(_, absent)| *absent == 0) {

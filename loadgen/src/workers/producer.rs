@@ -107,7 +107,7 @@ pub(crate) struct ProducerOutcome {
     /// The periods without acknowledgements. Recorded only in a run with faults.
     pub(crate) stalls: Vec<Stall>,
     /// For each partition, how many records were sent, and which sequence numbers failed, were
-    /// retried or were aborted.
+    /// retried or were aborted. It ends with the producer's last topic.
     pub(crate) sequences: Vec<SlotNumbers>,
 }
 
