@@ -70,8 +70,13 @@ impl Backlog {
     }
 
     /// Advances the state. Returns `Some(true)` when the groups must pause, and `Some(false)` when
-    /// they must resume.
-    pub(super) fn poll(&mut self, progress: &Progress, now: Nanos) -> Option<bool> {
+    /// they must resume. `lag` is a little older than the counters, but excludes removed records.
+    pub(super) fn poll(
+        &mut self,
+        progress: &Progress,
+        now: Nanos,
+        lag: impl Fn() -> Option<i64>,
+    ) -> Option<bool> {
         let start = progress.window().start();
         let second = |at: Nanos| at.since(start) as f64 / 1e9;
         let (acked, consumed) = (progress.acked.load(Relaxed), progress.consumed.load(Relaxed));
@@ -102,6 +107,7 @@ impl Backlog {
                 let took_s = now.since(since) as f64 / 1e9;
                 let per_s = self.found.records as f64 / self.found.grew_s.unwrap_or(1.0).max(1e-3);
                 let behind = (acked * self.groups).saturating_sub(consumed) as f64;
+                let behind = lag().map_or(behind, |lag| behind.min(lag as f64));
                 if behind <= per_s * self.groups as f64 * CAUGHT_UP_S {
                     self.found.caught_up_s = Some(took_s);
                     self.found.read_per_s = Some((consumed - before) as f64 / took_s.max(1e-3));
@@ -168,7 +174,7 @@ mod tests {
         let mut look = |ms: u64, acked: u64, consumed: u64| {
             progress.acked.store(acked, Relaxed);
             progress.consumed.store(consumed, Relaxed);
-            backlog.poll(&progress, at(ms))
+            backlog.poll(&progress, at(ms), || None)
         };
         assert_eq!(look(1500, 500, 1000), None);
         assert_eq!(look(2000, 1000, 2000), Some(true));

@@ -403,7 +403,8 @@ async fn watch(
             if let Some(window) = monitor.settled() {
                 workers.settle(window);
             }
-            let held = backlog.as_mut().and_then(|backlog| backlog.poll(progress, clock::now()));
+            let lag = || monitor.accounting.total_lag();
+            let held = backlog.as_mut().and_then(|it| it.poll(progress, clock::now(), lag));
             if let Some(held) = held {
                 workers.hold_consumers(held);
             }

@@ -58,6 +58,13 @@ fn removed_foreign_records_hide_no_loss_that_a_group_has_seen() {
 }
 
 #[test]
+fn groups_catch_up_with_a_compacted_backlog() {
+    let compacted = with(Cluster { cleanup: Some(Cleanup::Compact), ..plain_cluster() });
+    let result = result_of(1, "--rate 100 --key uniform:5 --backlog 20KB", &compacted);
+    assert!(result["backlog"]["caught_up_s"].is_number(), "{}", result["backlog"]);
+}
+
+#[test]
 fn foreign_records_do_not_prolong_the_drain() {
     let cluster = Cluster { has_foreign: true, round_trip: 0.3, ..lagging(0.05) };
     let busy =
