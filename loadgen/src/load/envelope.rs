@@ -103,16 +103,15 @@ impl<'r> Enveloped<'r> {
     pub(crate) fn of(record: Record<'r>) -> Option<Self> {
         let length = length_of(record.value);
         let named = |header: &(&[u8], Option<&'r [u8]>)| header.0 == HEADER.as_bytes();
-        if let Some(value) = record.value
+        // The header comes first, because a user's value may start with another run's envelope.
+        if record.headers().next().and_then(Result::ok).is_none_or(|first| !named(&first))
+            && let Some(value) = record.value
             && let Some((head, covered)) = value.split_at_checked(ENVELOPE_BYTES)
         {
             if let Some(envelope) = Envelope::read(head, length) {
                 return Some(Self { envelope, head, is_scrambled: false, covered });
             }
-            // Skip the unscrambling if the first header holds the envelope; that check is cheaper.
-            if record.headers().next().and_then(Result::ok).is_none_or(|first| !named(&first))
-                && let Some(envelope) = Envelope::read(&restored(head), length)
-            {
+            if let Some(envelope) = Envelope::read(&restored(head), length) {
                 return Some(Self { envelope, head, is_scrambled: true, covered });
             }
         }

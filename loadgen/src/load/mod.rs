@@ -5,6 +5,7 @@ pub(crate) mod documents;
 pub(crate) mod envelope;
 pub(crate) mod keys;
 pub(crate) mod payload;
+pub(crate) mod payload_file;
 pub(crate) mod recording;
 mod recording_csv;
 pub(crate) mod schedule;

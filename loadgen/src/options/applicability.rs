@@ -36,6 +36,8 @@ enum Need {
     Agents,
     Replay,
     NoReplay,
+    PayloadFile,
+    GeneratedValues,
     NoProfile,
     OpenLoop,
     NumberedKeys,
@@ -54,9 +56,10 @@ enum Need {
 }
 
 use Need::{
-    Agents, ClassicGroup, Consumers, DurationInUse, Embedded, External, Headers, LastingCluster,
-    LateGroups, MeasuredObjectives, NoProfile, NoRecordLimit, NoReplay, NoShareGroup, NumberedKeys,
-    OpenLoop, PollCommits, Progress, Replay, SeveralConsumers,
+    Agents, ClassicGroup, Consumers, DurationInUse, Embedded, External, GeneratedValues, Headers,
+    LastingCluster, LateGroups, MeasuredObjectives, NoProfile, NoRecordLimit, NoReplay,
+    NoShareGroup, NumberedKeys, OpenLoop, PayloadFile, PollCommits, Progress, Replay,
+    SeveralConsumers,
 };
 use Scope::{Cluster, Command, Run, SingleRun};
 
@@ -86,14 +89,16 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("rate", Run, &[NoReplay, NoProfile]),
     ("rate-profile", Run, &[NoReplay]),
     ("arrivals", Run, &[NoReplay, OpenLoop]),
-    ("record-size", Run, &[NoReplay]),
+    ("record-size", Run, &[NoReplay, GeneratedValues]),
     ("key", Run, &[NoReplay]),
     ("key-size", Run, &[NoReplay, NumberedKeys]),
     ("headers", Run, &[]),
     ("header-size", Run, &[Headers]),
     ("tombstones", Run, &[NoReplay]),
-    ("payload", Run, &[]),
-    ("compressibility", Run, &[]),
+    ("payload", Run, &[GeneratedValues]),
+    ("payload-file", Run, &[]),
+    ("payload-delimiter", Run, &[PayloadFile]),
+    ("compressibility", Run, &[GeneratedValues]),
     ("schema-registry", Run, &[]),
     ("replay", Run, &[]),
     ("replay-speed", Run, &[Replay]),
@@ -182,6 +187,13 @@ impl Need {
                 run.replay.is_none(),
                 "--replay takes timing, sizes and keys from the recording; omit one of the two \
                  options (--replay-speed scales the rate)",
+            ),
+            PayloadFile => {
+                (run.payload_file.is_some(), "the values are generated; set --payload-file")
+            }
+            GeneratedValues => (
+                run.payload_file.is_none(),
+                "--payload-file sends its values unchanged; omit one of the two options",
             ),
             NoProfile => {
                 (!has_profile, "--rate-profile sets the rate; omit one of the two options")

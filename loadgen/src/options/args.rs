@@ -3,6 +3,7 @@
 
 use crate::load::keys::Keys;
 use crate::load::payload::PayloadKind;
+use crate::load::payload_file::{Delimiter, PayloadFile, Values};
 use crate::load::recording::Recording;
 use crate::load::schedule::{Arrivals, Plan, Profile};
 use crate::load::sizes::Sizes;
@@ -168,6 +169,14 @@ pub(crate) struct Args {
     /// orders encoded as json, avro or protobuf
     #[arg(long, default_value = "random", help_heading = "Load")]
     pub(crate) payload: PayloadKind,
+    /// Send the values in this file unchanged, in turn: one for each line or pretty-printed JSON
+    /// document. Replaces --payload and --record-size
+    #[arg(long, value_name = "FILE", help_heading = "Load")]
+    pub(crate) payload_file: Option<PayloadFile>,
+    /// Bytes between the values of --payload-file, such as '\n' or '\x1e'. none sends the whole file
+    /// as one value
+    #[arg(long, value_name = "BYTES", allow_hyphen_values = true, help_heading = "Load")]
+    pub(crate) payload_delimiter: Option<Delimiter>,
     /// Fraction of a random payload that is compressible, from 0 to 1
     #[arg(long, default_value_t = 0.0, value_parser = parse_share, help_heading = "Load")]
     pub(crate) compressibility: f64,
@@ -580,15 +589,23 @@ impl Args {
         self.replay.as_ref().map_or(self.key != Keys::None, Recording::has_keys)
     }
 
+    /// The values of `--payload-file`. `check` refuses a file that cannot be read.
+    pub(crate) fn file_values(&self) -> Option<&Arc<Values>> {
+        self.payload_file.as_ref()?.values(self.payload_delimiter.as_ref()).ok()
+    }
+
     /// The size of the largest value.
     pub(crate) fn value_bytes_max(&self) -> usize {
         let recorded = self.replay.as_ref().map(Recording::value_bytes_max);
-        recorded.unwrap_or(0).max(self.record_size.max())
+        let generated = || recorded.unwrap_or(0).max(self.record_size.max());
+        self.file_values().map_or_else(generated, |values| values.max_bytes)
     }
 
     /// The mean size of key and value together.
     pub(crate) fn record_bytes(&self) -> f64 {
-        let drawn = || self.record_size.mean() + f64::from(self.key_bytes());
+        let of_file = self.file_values().map(|values| values.mean_bytes);
+        let drawn =
+            || of_file.unwrap_or_else(|| self.record_size.mean()) + f64::from(self.key_bytes());
         self.replay.as_ref().map_or_else(drawn, Recording::mean_bytes)
     }
 
@@ -849,6 +866,14 @@ impl Args {
         }
         if self.tombstones > 0.0 && !self.has_keys() {
             return wrong("--tombstones requires keys; set --key, such as uniform:1000000");
+        }
+        if let Some(file) = &self.payload_file {
+            if self.schema_registry.is_some() || self.replay.is_some() {
+                return wrong(
+                    "--payload-file sends its values unchanged; omit --replay and --schema-registry",
+                );
+            }
+            file.values(self.payload_delimiter.as_ref())?;
         }
         if self.schema_registry.is_some() && !matches!(self.payload, PayloadKind::Document(_)) {
             return wrong("--schema-registry requires --payload json, avro or protobuf");

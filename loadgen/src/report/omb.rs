@@ -19,8 +19,9 @@ pub(crate) fn of(result: &RunResult) -> Value {
     // With fewer clients than topics, every client counts for every topic.
     let per_topic = |all: usize| if all < topics { all } else { all.div_ceil(topics) };
     let [producers, consumers] = summary::client_counts(result).map(per_topic);
-    let size =
-        result.option("record-size").parse().ok().filter(|_| result.option("replay") == "default");
+    let is_generated =
+        ["replay", "payload-file"].iter().all(|name| result.option(name) == "default");
+    let size = result.option("record-size").parse().ok().filter(|_| is_generated);
     let head = json!({
         "workload": tag(result, "workload").unwrap_or(load),
         "driver": tag(result, "driver").unwrap_or("weir-loadgen"),

@@ -69,7 +69,10 @@ pub(crate) fn load_line(result: &RunResult) -> String {
     let (arrivals, records) = match option("replay").as_str() {
         "default" => (
             format!(", {} arrivals", option("arrivals")),
-            format!("{} B records{keys}", option("record-size")),
+            match option("payload-file").as_str() {
+                "default" => format!("{} B records{keys}", option("record-size")),
+                path => format!("values of {path}{keys}"),
+            },
         ),
         _ => (String::new(), "recorded sizes and keys".to_owned()),
     };
@@ -155,9 +158,10 @@ fn uncommon_options(result: &RunResult) -> String {
     };
     let mut out = String::new();
     let mut add = |text: Option<String>| out.extend(text.map(|text| format!(", {text}")));
-    add(set("payload").map(|payload| format!("payload {payload}")));
     add((result.option("split-topics") == "true")
         .then(|| "clients and groups split by topic".into()));
+    let generated = set("payload").filter(|_| set("payload-file").is_none());
+    add(generated.map(|payload| format!("payload {payload}")));
     add(set("headers").map(|count| format!("{count} headers")));
     add(set("tombstones").map(|share| format!("tombstone ratio {share}")));
     add(set("transaction-duration-ms").map(|ms| format!("transactions of {ms} ms")));

@@ -9,8 +9,8 @@ use runtime::fs::TemporaryDir;
 use std::os::unix::fs::PermissionsExt as _;
 
 /// The prefixes of the flags in which a file path follows the prefix.
-const FILE_FLAGS: [&str; 4] =
-    ["--replay=", "--payload=file:", "--key=file:", "--record-size=file:"];
+const FILE_FLAGS: [&str; 5] =
+    ["--replay=", "--payload-file=", "--payload=file:", "--key=file:", "--record-size=file:"];
 /// The name suffixes of the client security settings whose value is a file path.
 const FILE_SETTINGS: [&str; 2] = [".location", "java.security.auth.login.config"];
 
@@ -130,11 +130,14 @@ mod tests {
             format!("--command-config={}", file("client", client)),
             format!("--key=file:{}", file("keys", "one\ntwo\n")),
             format!("--payload=file:{}", file("payload", "text")),
+            format!("--payload-file={}", file("values", "a\tb")),
+            "--payload-delimiter=\t".to_owned(),
         ];
         let inputs = Inputs::of(&parse_run(flags.map(Into::into)).unwrap()).unwrap();
         drop(dir);
         let (args, _copies) = inputs.into_args().unwrap();
         assert_eq!(args.client().security.principal(), "User:alice");
         assert!(args.has_keys() && args.check_inputs().is_ok());
+        assert_eq!(args.file_values().unwrap().all, [b"a", b"b"]);
     }
 }

@@ -1,20 +1,30 @@
-//! Record keys, values and headers, generated from the seed or from a recording.
+//! Record keys, values and headers, from the seed, a recording or a payload file.
 
 use crate::load::documents::{Format, Order};
 use crate::load::envelope::{ENVELOPE_BYTES, Envelope, HEADER, scramble};
 use crate::load::keys::write_number;
 use crate::load::payload::PayloadKind;
+use crate::load::payload_file::Values;
 use crate::load::recording::Recorded;
 use crate::load::unit;
 use crate::workers::batch_writer::BatchWriter;
 use crate::workers::producer::Producer;
 use runtime::random::Random;
+use std::sync::Arc;
 
 /// The maximum number of headers per record, excluding the `loadgen` header that can carry the
 /// record's sequence number and send time.
 const HEADERS_MAX: usize = 32;
 /// The maximum size of a header, excluding its value.
 const HEADER_OVERHEAD: usize = 16;
+
+/// A source of values that other applications parse, so that the envelope must go into a header.
+enum Documents {
+    /// The format of sample orders, and the schema registry prefix of each.
+    Orders(Format, Vec<u8>),
+    /// The values of a payload file, which this number of producers take in turn.
+    File { values: Arc<Values>, next: usize, producers: usize },
+}
 
 /// Generates record contents, and holds those of the latest record.
 pub(super) struct Contents {
@@ -23,8 +33,7 @@ pub(super) struct Contents {
     /// Whether each record's envelope (origin, sequence number and send time) is masked to be
     /// incompressible, like the rest of a random value.
     scrambles: bool,
-    /// The format of structured values, and the schema registry prefix of each value.
-    document: Option<(Format, Vec<u8>)>,
+    document: Option<Documents>,
     header_names: Vec<String>,
     header_bytes: usize,
     /// The values of all headers, one after another.
@@ -43,10 +52,15 @@ pub(super) struct Contents {
 impl Contents {
     pub(super) fn new(producer: &Producer) -> Self {
         let args = &producer.args;
-        let document = match args.payload {
-            PayloadKind::Document(format) => {
+        let document = match (args.file_values(), &args.payload) {
+            (Some(values), _) => Some(Documents::File {
+                values: Arc::clone(values),
+                next: producer.number,
+                producers: args.producer_count(),
+            }),
+            (None, &PayloadKind::Document(format)) => {
                 let prefix = producer.schema_id.map_or(Vec::new(), |id| format.prefix(id));
-                Some((format, prefix))
+                Some(Documents::Orders(format, prefix))
             }
             _ => None,
         };
@@ -112,9 +126,16 @@ impl Contents {
         recorded.value_bytes.map(|bytes| bytes as usize)
     }
 
-    /// Encodes a document of about `bytes` into `value`, and returns its actual size.
+    /// Puts the next document into `value`, and returns its size. A sample order has about `bytes`.
     fn write(&mut self, producer: &Producer, bytes: usize, unix_ms: i64) -> usize {
-        let (format, prefix) = self.document.as_ref().expect("the payload is a document format");
+        let (format, prefix) = match self.document.as_mut().expect("the values are documents") {
+            Documents::Orders(format, prefix) => (*format, &*prefix),
+            Documents::File { values, next, producers } => {
+                self.value.clone_from(&values.all[*next % values.all.len()]);
+                *next += *producers;
+                return self.value.len();
+            }
+        };
         let order = Order::random(&mut self.random, unix_ms);
         let left = bytes.saturating_sub(prefix.len());
         let note_bytes = format.note_bytes(&order, left, &mut self.scratch);

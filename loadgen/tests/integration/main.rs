@@ -6,3 +6,4 @@ mod anywhere;
 mod common;
 mod loads;
 mod outputs;
+mod pipeline;

@@ -20,7 +20,7 @@ const MEASURED_PARTITIONS: i32 = 12;
 /// is `max`.
 const FIRST_RATE: f64 = 10_000.0;
 /// The run options that apply without a measurement, beside `CLIENT_OPTIONS` and `WHAT_IF`.
-const ALWAYS_APPLIED: [&str; 9] = [
+const ALWAYS_APPLIED: [&str; 10] = [
     "scenario",
     "workload",
     "driver",
@@ -29,6 +29,7 @@ const ALWAYS_APPLIED: [&str; 9] = [
     "dry-run",
     "quiet",
     "topics",
+    "payload-delimiter",
     "rack-aware-partitioner",
 ];
 /// The options that request a measurement by themselves.
@@ -46,9 +47,10 @@ const MEASURING: [&str; 10] = [
 ];
 /// The run options that change the planned workload, each with the option of `loadgen plan` that
 /// sets the same input.
-const WHAT_IF: [(&str, &str); 6] = [
+const WHAT_IF: [(&str, &str); 7] = [
     ("producers", "target-producers"),
     ("record-size", "target-record-size"),
+    ("payload-file", "target-record-size"),
     ("groups", "read-fanout"),
     ("consumers", "consumer-parallelism"),
     ("partitions", "target-partitions"),
@@ -161,7 +163,9 @@ fn apply_what_if(
             _ if args.measure && (stored.is_set_now(own) || name == "partitions") => {}
             _ if stored.is_set_now(own) => ignored(name, &format!("--{own} sets the same input")),
             "producers" => args.target_producers = run.producers,
-            "record-size" => args.target_record_size = Some(run.record_bytes().max(1.0)),
+            "record-size" | "payload-file" => {
+                args.target_record_size = Some(run.record_bytes().max(1.0))
+            }
             "groups" => args.read_fanout = Some(f64::from(run.groups)),
             "consumers" if run.consumers == Some(0) => args.read_fanout = Some(0.0),
             "consumers" => args.consumer_parallelism = run.consumers,

@@ -115,7 +115,7 @@ impl<'d> Share<'d> {
             .ok()
             .filter(|_| run.record_bytes() != workload.payload_bytes)
         {
-            run.record_size = size;
+            (run.record_size, run.payload_file) = (size, None);
         }
         if load.replicas < 2.0 {
             run.topic_config.retain(|setting| !setting.starts_with("min.insync.replicas="));
