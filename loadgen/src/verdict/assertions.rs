@@ -256,6 +256,21 @@ impl Assertion {
     }
 }
 
+impl Objective {
+    pub(crate) fn is_met(&self) -> bool {
+        self.outcome == "PASS"
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.outcome == "FAIL"
+    }
+
+    /// Whether the metric describes loadgen instead of the cluster.
+    pub(crate) fn limits_generator(&self) -> bool {
+        self.objective.starts_with("lateness.")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

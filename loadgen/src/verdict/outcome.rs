@@ -75,6 +75,11 @@ impl RunResult {
             || !self.cluster_fell_behind() && self.consumers_were_throttled_to_the_end()
     }
 
+    /// Whether a quota delayed producers or consumers enough to explain a missed objective.
+    pub(crate) fn was_throttled(&self) -> bool {
+        self.is_limited_by(self.throttle.produce) || self.is_limited_by(self.throttle.fetch)
+    }
+
     fn consumers_were_throttled_to_the_end(&self) -> bool {
         self.lag.drain_s.is_none() && self.is_limited_by(self.throttle.fetch)
     }

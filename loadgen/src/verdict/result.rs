@@ -551,6 +551,16 @@ pub(crate) struct GroupLag {
     pub(crate) trend: String,
 }
 
+impl GroupLag {
+    pub(crate) fn is_growing(&self) -> bool {
+        self.trend == "growing"
+    }
+
+    pub(crate) fn has_trend(&self) -> bool {
+        self.trend != "unknown"
+    }
+}
+
 /// Batch and request statistics.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Batches {
@@ -869,7 +879,7 @@ impl RunResult {
     }
 
     pub(crate) fn has_growing_lag(&self) -> bool {
-        self.lag.groups.iter().any(|group| group.trend == "growing")
+        self.lag.groups.iter().any(GroupLag::is_growing)
     }
 
     pub(crate) fn max_lag(&self) -> Option<i64> {

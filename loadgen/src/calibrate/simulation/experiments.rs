@@ -41,6 +41,12 @@ fn search_confirms_no_rate_at_which_consumers_fall_behind() {
     );
     let ended = simulate(1, &command, &scenario, &[slow_fetches()]);
     assert_eq!(ended.file("search.json")["confirmed_rate"], 80.0);
+    let without_rate = |(result, _): &(Value, _)| {
+        let mut options = result["options"].clone();
+        options["rate"].take();
+        (options, result["seed"].clone())
+    };
+    assert!(ended.runs.iter().all(|run| without_rate(run) == without_rate(&ended.runs[0])));
     let runs = check_runs(&ended, &scenario, &[slow_fetches()]);
     assert_eq!(runs[0], (160.0, Pace::FellBehind));
     assert!(

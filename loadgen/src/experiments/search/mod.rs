@@ -4,25 +4,23 @@
 //! rate several times. The result is an interval. A trial in which the generator was the bottleneck
 //! is reported as inconclusive.
 
+mod report;
 mod trial;
 
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::batch;
 use crate::load::schedule::Profile;
 use crate::load::{Rate, number, seconds};
-use crate::numbers::{counted, records, thousands};
+use crate::numbers::{records, thousands};
 use crate::options::args::Args;
 use crate::options::flags::Variant;
 use crate::options::{applicability, given};
-use crate::redaction;
-use crate::report::charts::{Chart, Line, Scale, lines};
-use crate::report::output::{Output, pretty};
-use crate::report::{html, markdown};
+use crate::report::output::Output;
 use crate::run::execute::execute;
 use crate::run::target::Target;
 use crate::session::Session;
 use crate::verdict::result::RunResult;
-use model::text::printable;
+use report::Report;
 use std::time::Duration;
 use trial::Trial;
 pub(crate) use trial::{TrialOutcome, evaluate_trial};
@@ -72,7 +70,8 @@ impl SearchArgs {
         (run.quiet, run.dry_run, run.metrics_listen) = (true, false, None);
         // Do not replay a recording, and sample the lag often enough to show its peak.
         run.replay = None;
-        run.lag_interval = run.lag_interval.min(run.duration / LAG_SAMPLES);
+        let confirmation = self.confirm_duration.map_or(Duration::MAX, Duration::from_secs_f64);
+        run.lag_interval = run.lag_interval.min(self.run.duration.min(confirmation) / LAG_SAMPLES);
         run
     }
 
@@ -225,36 +224,20 @@ impl TrialRunner<'_> {
     async fn trial(&mut self, rate: f64, phase: &'static str) -> Result<TrialOutcome, Failure> {
         let run = self.args.trial(rate, phase == "confirm");
         let number = self.trials.len() + 1;
-        let dir = self.output.subdirectory(&format!("trial-{number:02}"))?;
+        let dir = self.output.subdirectory(&Trial::directory(number))?;
         // Each trial starts its own embedded broker, so that no state carries over.
         let target = Target::of(&run)?;
         let result = execute(&run, &target, self.session, &dir).await?;
-        let (reported, why) = match self.session.is_interrupted() {
-            true => (TrialOutcome::Invalid, "interrupted".to_owned()),
-            false => evaluate_trial(&result),
-        };
-        let trial = Trial {
-            number,
-            phase,
-            rate,
-            said: reported,
-            why,
-            achieved_per_s: result.throughput.acknowledged_per_s,
-            produce_p99_ms: result.latency.produce.p99_ms,
-            end_to_end_p99_ms: result.latency.end_to_end.p99_ms,
-            max_lag_records: result.max_lag(),
-            broker_cpu_s_per_million_records: result
-                .resources
-                .broker
-                .as_ref()
-                .and_then(|used| used.cpu_s_per_million_records),
-        };
-        let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.2}"));
+        let mut trial = Trial::of(number, phase, rate, &result);
+        if self.session.is_interrupted() {
+            (trial.said, trial.why) = (TrialOutcome::Invalid, "interrupted".to_owned());
+        }
+        let reported = trial.said;
         let line = format!(
             "{phase:<8} {:>12}/s  {reported:?}  p99 ms: produce {}, e2e {}  lag {}  {}",
             thousands(rate),
-            ms(trial.produce_p99_ms),
-            ms(trial.end_to_end_p99_ms),
+            trial.produce_p99_text,
+            trial.end_to_end_p99_text,
             records(trial.max_lag_records),
             trial.why
         );
@@ -265,7 +248,7 @@ impl TrialRunner<'_> {
     }
 }
 
-pub(crate) async fn run(args: SearchArgs, session: Session) -> Result<ExitStatus, Failure> {
+pub(crate) async fn run(mut args: SearchArgs, session: Session) -> Result<ExitStatus, Failure> {
     let first = args.check()?;
     if args.run.dry_run {
         let summary = format!(
@@ -278,6 +261,8 @@ pub(crate) async fn run(args: SearchArgs, session: Session) -> Result<ExitStatus
         );
         return batch::dry_run(&summary, [("first trial".to_owned(), &first)]);
     }
+    // With one seed, all trials send the same sizes, keys and payloads.
+    args.run.seed.get_or_insert_with(|| runtime::random::seed() >> 32);
     let output = Output::create(args.run.output.as_deref(), "search")?;
     let mut search = Search::new(args.from, args.max, args.tolerance);
     let mut searching = TrialRunner {
@@ -290,7 +275,17 @@ pub(crate) async fn run(args: SearchArgs, session: Session) -> Result<ExitStatus
     let looked = find_confirmed_rate(&mut searching, &mut search).await;
     // Write the report even if an error ended the search.
     let confirmed = looked.as_ref().ok().copied().flatten();
-    report(&args, &searching, &search, confirmed, &output)?;
+    let report = Report {
+        options: &args.run,
+        objectives: first.args.assert.iter().map(ToString::to_string).collect(),
+        trials: &searching.trials,
+        results: &searching.results,
+        confirmations: args.confirm,
+        confirmed,
+        passed: search.passed(),
+        failed: search.failed,
+    };
+    report.write(&output)?;
     // Trials above the confirmed rate fail by design, so only the deciding trial is a test result.
     let mut trials = searching.trials.iter().zip(&searching.results);
     let deciding = trials.rfind(|(trial, _)| confirmed.is_none_or(|rate| trial.rate == rate));
@@ -298,14 +293,14 @@ pub(crate) async fn run(args: SearchArgs, session: Session) -> Result<ExitStatus
     batch::write_junit(&args.run, named)?;
     looked?;
     let too_few = searching.trials.iter().any(|trial| trial.said == TrialOutcome::TooFew);
-    let nothing = searching.trials.iter().all(|trial| trial.said == TrialOutcome::Invalid);
+    let is_undecided = search.failed.is_some_and(|(_, outcome)| outcome != TrialOutcome::Fail);
     Ok(match confirmed {
         _ if session.is_interrupted() => ExitStatus::Interrupted,
         _ if searching.results.iter().any(RunResult::has_failed_verification) => {
             ExitStatus::RecordsLostOrRepeated
         }
         Some(_) => ExitStatus::Success,
-        None if too_few || nothing => ExitStatus::Inconclusive,
+        None if too_few || is_undecided => ExitStatus::Inconclusive,
         None => ExitStatus::ObjectiveMissed,
     })
 }
@@ -345,143 +340,6 @@ async fn find_confirmed_rate(
             return Ok(Some(rate));
         }
     }
-}
-
-fn report(
-    args: &SearchArgs,
-    searching: &TrialRunner<'_>,
-    search: &Search,
-    confirmed: Option<f64>,
-    output: &Output,
-) -> Result<(), Failure> {
-    let trials = &searching.trials;
-    let objectives: Vec<String> =
-        args.trial(args.from, false).assert.iter().map(ToString::to_string).collect();
-    let goal =
-        if objectives.is_empty() { "the offered rate".to_owned() } else { objectives.join(", ") };
-    let above = search.failed.map(|(rate, reported)| match reported {
-        TrialOutcome::Invalid | TrialOutcome::TooFew => {
-            format!("{}/s was inconclusive, so the cluster may sustain more", thousands(rate))
-        }
-        _ => format!("{}/s failed", thousands(rate)),
-    });
-    let headline = match confirmed {
-        Some(rate) => format!(
-            "{} records/s sustained ({} passed); {}",
-            thousands(rate),
-            counted(f64::from(args.confirm), "confirmation"),
-            above.clone().unwrap_or_else(|| "no higher rate was tried".to_owned())
-        ),
-        None => {
-            let best = search.passed().map_or("none passed".to_owned(), |rate| {
-                format!("{} records/s passed", thousands(rate))
-            });
-            let why = trials.last().map(|trial| trial.why.as_str()).unwrap_or_default();
-            format!("no rate was confirmed under {goal}; {best}; last trial: {why}")
-        }
-    };
-    let headline =
-        match searching.results.iter().filter(|run| run.has_failed_verification()).count() {
-            0 => headline,
-            count => {
-                format!("RECORDS WERE LOST, DUPLICATED OR CORRUPT in {count} trials; {headline}")
-            }
-        };
-    let lowest_fail = trials
-        .iter()
-        .filter(|t| t.said == TrialOutcome::Fail)
-        .map(|t| t.rate)
-        .fold(f64::INFINITY, f64::min);
-    let mixed = trials.iter().any(|t| t.said == TrialOutcome::Pass && t.rate > lowest_fail);
-    let note = if mixed {
-        " The measurements are noisy: a rate passed although a lower one failed."
-    } else {
-        ""
-    };
-    let (head, rows) = trial_table(trials);
-    let mut chart =
-        Chart::new("Latency by offered rate", "records/s offered (log)", "p99 ms (log)");
-    (chart.x_scale, chart.y_scale) = (Scale::Log, Scale::Log);
-    let points = |reported: TrialOutcome| -> Vec<(f64, f64)> {
-        let matching = trials.iter().filter(|t| t.said == reported);
-        matching.filter_map(|t| Some((t.rate, t.end_to_end_p99_ms.or(t.produce_p99_ms)?))).collect()
-    };
-    let drawn = [
-        Line::new("passed", points(TrialOutcome::Pass)).dots(),
-        Line::new("failed", points(TrialOutcome::Fail)).dots(),
-        Line::new("inconclusive", points(TrialOutcome::Invalid)).dots().hollow(),
-    ];
-    let shares: Vec<(&str, String)> = confirmed.map_or_else(Vec::new, |rate| {
-        vec![
-            ("records/s sustained", thousands(rate)),
-            ("recommended rate (80 %)", thousands(rate * 0.8)),
-            ("half of the sustained rate", thousands(rate * 0.5)),
-        ]
-    });
-    let load = searching.results.last().map(crate::report::text::load_line).unwrap_or_default();
-    let body = format!(
-        "<h1>loadgen search</h1><p class=\"lead\">objective: {}; lag not growing; no data loss</p><p \
-         class=\"lead\">load: {}</p>{}{}{}{}<p>Each trial's measurements are in a subdirectory. \
-         Rates between the confirmed rate and the failed rate were not tested.</p>",
-        crate::report::charts::escape(&goal),
-        crate::report::charts::escape(&load),
-        html::verdict(confirmed.is_some(), &format!("{headline}.{note}")),
-        html::cards(&shares),
-        lines(&chart, &drawn),
-        html::table(&head, &rows)
-    );
-    let json = serde_json::json!({
-        "format": "weir-loadgen-search", "format_version": 1,
-        "command": crate::run::environment::command(),
-        "commit": crate::run::environment::commit(),
-        "objectives": objectives,
-        "confirmed_rate": confirmed,
-        "lowest_failed_rate": search.failed.map(|(rate, _)| rate),
-        "bounded_by_generator": search.failed.is_some_and(|(_, reported)| reported == TrialOutcome::Invalid),
-        "noisy": mixed,
-        "options": redaction::options(&args.run),
-        "trials": trials,
-    });
-    output.write("search.json", &pretty(&json))?;
-    output.write("report.html", &html::page("loadgen search", &body))?;
-    let summary = format!("{headline}.{note}");
-    let (lead, table) = (markdown::escape(&summary), markdown::table(&head, &rows));
-    output.write("report.md", &format!("### loadgen search\n\n{lead}\n\n{table}"))?;
-    crate::report::output::show(&format!("{}\n", printable(&summary)), output.dir());
-    Ok(())
-}
-
-/// The column headings, and one row for each trial.
-fn trial_table(trials: &[Trial]) -> ([&'static str; 9], Vec<Vec<String>>) {
-    let head = [
-        "trial",
-        "phase",
-        "rate",
-        "result",
-        "acked/s",
-        "produce p99 ms",
-        "e2e p99 ms",
-        "lag",
-        "reason",
-    ];
-    let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.3}"));
-    let rows: Vec<Vec<String>> = trials
-        .iter()
-        .map(|t| {
-            vec![
-                t.number.to_string(),
-                t.phase.to_owned(),
-                thousands(t.rate),
-                format!("{:?}", t.said),
-                thousands(t.achieved_per_s),
-                ms(t.produce_p99_ms),
-                ms(t.end_to_end_p99_ms),
-                records(t.max_lag_records),
-                t.why.clone(),
-            ]
-        })
-        .collect();
-    (head, rows)
 }
 
 #[cfg(test)]

@@ -1,0 +1,195 @@
+//! The conclusion of a search, its page and `search.json`.
+
+use super::trial::{Trial, TrialOutcome};
+use crate::exit::Failure;
+use crate::numbers::{counted, records, thousands};
+use crate::options::args::Args;
+use crate::redaction;
+use crate::report::charts::{Chart, Line, Scale, escape, lines};
+use crate::report::output::{Output, pretty, show};
+use crate::report::{html, markdown, summary};
+use crate::run::environment;
+use crate::verdict::result::{Limit, RunResult};
+use model::text::printable;
+
+const COLUMNS: [&str; 9] = [
+    "trial",
+    "phase",
+    "rate",
+    "result",
+    "acked/s",
+    "produce p99 ms",
+    "e2e p99 ms",
+    "lag",
+    "reason",
+];
+
+/// What a search found.
+pub(super) struct Report<'s> {
+    pub(super) options: &'s Args,
+    pub(super) objectives: Vec<String>,
+    pub(super) trials: &'s [Trial],
+    /// The result of each trial.
+    pub(super) results: &'s [RunResult],
+    pub(super) confirmations: u32,
+    pub(super) confirmed: Option<f64>,
+    /// The highest rate that passed, and the lowest that did not.
+    pub(super) passed: Option<f64>,
+    pub(super) failed: Option<(f64, TrialOutcome)>,
+}
+
+impl Report<'_> {
+    pub(super) fn write(&self, output: &Output) -> Result<(), Failure> {
+        let json = serde_json::json!({
+            "format": "weir-loadgen-search", "format_version": 1,
+            "command": environment::command(),
+            "commit": environment::commit(),
+            "objectives": self.objectives,
+            "confirmed_rate": self.confirmed,
+            "lowest_failed_rate": self.failed.map(|(rate, _)| rate),
+            "bounded_by_generator": matches!(self.failed, Some((_, TrialOutcome::Invalid))),
+            "limit": self.bound().and_then(|trial| trial.limit),
+            "noisy": self.is_noisy(),
+            "options": redaction::options(self.options),
+            "trials": self.trials,
+        });
+        output.write("search.json", &pretty(&json))?;
+        let conclusion = self.conclusion();
+        output.write("report.html", &html::page("loadgen search", &self.page(&conclusion)))?;
+        let (lead, table) =
+            (markdown::escape(&conclusion), markdown::table(&COLUMNS, &self.rows()));
+        let mut text = format!("### loadgen search\n\n{lead}\n\n{table}\n");
+        for trial in self.trials {
+            for caveat in &trial.caveats {
+                text += &format!("- Trial {}: {}\n", trial.number, markdown::escape(caveat));
+            }
+        }
+        output.write("report.md", &text)?;
+        let mut text = format!("{}\n", printable(&conclusion));
+        let deciding = self.trials.iter().rfind(|trial| Some(trial.rate) == self.confirmed);
+        for caveat in deciding.iter().flat_map(|trial| &trial.caveats) {
+            text += &format!("  at the sustained rate: {}\n", printable(caveat));
+        }
+        show(&text, output.dir());
+        Ok(())
+    }
+
+    /// The trial that bounds the result from above.
+    fn bound(&self) -> Option<&Trial> {
+        self.trials.iter().rfind(|trial| Some((trial.rate, trial.said)) == self.failed)
+    }
+
+    fn is_noisy(&self) -> bool {
+        let with = |outcome| self.trials.iter().filter(move |trial| trial.said == outcome);
+        with(TrialOutcome::Pass)
+            .any(|pass| with(TrialOutcome::Fail).any(|fail| fail.rate < pass.rate))
+    }
+
+    fn goal(&self) -> String {
+        match self.objectives.is_empty() {
+            true => "the offered rate".to_owned(),
+            false => self.objectives.join(", "),
+        }
+    }
+
+    fn headline(&self) -> String {
+        let Some(rate) = self.confirmed else {
+            let best = self.passed.map_or("none".to_owned(), |rate| thousands(rate) + " records/s");
+            let (goal, why) = (self.goal(), self.trials.last().map_or("", |trial| &trial.why));
+            return format!("no rate was confirmed under {goal}; {best} passed; last trial: {why}");
+        };
+        let above = self.bound().map_or("no higher rate was tried".to_owned(), |trial| {
+            let outcome = match trial.said {
+                TrialOutcome::Fail => "failed",
+                _ => "was inconclusive, so the cluster may sustain more",
+            };
+            format!("{}/s {outcome}: {}", thousands(trial.rate), trial.why)
+        });
+        let confirmations = counted(f64::from(self.confirmations), "confirmation");
+        format!("{} records/s sustained ({confirmations} passed); {above}", thousands(rate))
+    }
+
+    fn conclusion(&self) -> String {
+        let mut text = match self.results.iter().filter(|run| run.has_failed_verification()).count()
+        {
+            0 => String::new(),
+            count => format!("RECORDS WERE LOST, DUPLICATED OR CORRUPT in {count} trials; "),
+        };
+        text += &format!("{}.", self.headline().trim_end_matches('.'));
+        if self.bound().is_some_and(|trial| trial.limit == Some(Limit::Quota)) {
+            text += " The limit is a quota, not the cluster's capacity, and a short trial can exceed \
+                     a quota. Raise the quota of this user or client ID to measure the capacity.";
+        } else if self.results.iter().any(RunResult::was_throttled) {
+            text += " A quota throttled some trials, and may limit a longer run.";
+        }
+        if self.is_noisy() {
+            text += " The measurements are noisy: a rate passed although a lower one failed.";
+        }
+        text
+    }
+
+    fn rows(&self) -> Vec<Vec<String>> {
+        let row = |trial: &Trial| {
+            vec![
+                trial.number.to_string(),
+                trial.phase.to_owned(),
+                thousands(trial.rate),
+                format!("{:?}", trial.said),
+                thousands(trial.achieved_per_s),
+                trial.produce_p99_text.clone(),
+                trial.end_to_end_p99_text.clone(),
+                records(trial.max_lag_records),
+                trial.why.clone(),
+            ]
+        };
+        self.trials.iter().map(row).collect()
+    }
+
+    /// Charts a figure of each trial over its rate.
+    fn chart(&self, title: &str, unit: &str, figure: fn(&Trial) -> Option<f64>) -> String {
+        use TrialOutcome::{Fail, Invalid, Pass, TooFew};
+        let mut chart = Chart::new(title, "records/s offered (log)", unit);
+        (chart.x_scale, chart.y_scale) = (Scale::Log, Scale::Log);
+        let points = |outcomes: &[TrialOutcome]| -> Vec<(f64, f64)> {
+            let matching = self.trials.iter().filter(|trial| outcomes.contains(&trial.said));
+            matching.filter_map(|trial| Some((trial.rate, figure(trial)?))).collect()
+        };
+        let drawn = [
+            Line::new("passed", points(&[Pass])).dots(),
+            Line::new("failed", points(&[Fail])).dots(),
+            Line::new("inconclusive", points(&[Invalid, TooFew])).dots().hollow(),
+        ];
+        lines(&chart, &drawn)
+    }
+
+    fn page(&self, conclusion: &str) -> String {
+        let shares = self.confirmed.map_or_else(Vec::new, |rate| {
+            vec![
+                ("records/s sustained", thousands(rate)),
+                ("recommended rate (80 %)", thousands(rate * 0.8)),
+                ("half of the sustained rate", thousands(rate * 0.5)),
+            ]
+        });
+        let mut body = format!(
+            "<h1>loadgen search</h1><p class=\"lead\">objective: {}; lag not growing; no data \
+             loss</p><p class=\"lead\">load: {}</p>{}{}",
+            escape(&self.goal()),
+            escape(&self.results.last().map(summary::load_line).unwrap_or_default()),
+            html::verdict(self.confirmed.is_some(), conclusion),
+            html::cards(&shares),
+        );
+        let p99 = |trial: &Trial| trial.end_to_end_p99_ms.or(trial.produce_p99_ms);
+        body += &self.chart("Latency by offered rate", "p99 ms (log)", p99);
+        body += &html::table(&COLUMNS, &self.rows());
+        body += "<p>&gt;= marks a lower bound, and &lt;= an upper one. Rates between the confirmed rate \
+                 and the failed rate were not tested.</p><h2>The runs and their caveats</h2>";
+        for Trial { number, rate, caveats, .. } in self.trials {
+            let (dir, rate) = (Trial::directory(*number), thousands(*rate));
+            body +=
+                &format!("<p><a href=\"{dir}/report.html\">Trial {number}, {rate} records/s</a>");
+            body.extend(caveats.iter().map(|caveat| format!("<br>{}", escape(caveat))));
+            body += "</p>";
+        }
+        body
+    }
+}
