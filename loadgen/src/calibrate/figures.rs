@@ -15,7 +15,7 @@ const LEAD: &str = "The summary, the reports and the timeline show these fields 
 const OF_THE_HOST: &str = "the operating system reports it, and the simulator has none";
 const NOT_MEASURED: &str = "it repeats a setting or a constant";
 /// The starts of the names of the figures that the simulation does not check, with the reasons.
-const UNCHECKED: [(&[&str], &str); 12] = [
+const UNCHECKED: [(&[&str], &str); 13] = [
     (&["environment.", "resources.", "series.broker_", "series.loadgen_"], OF_THE_HOST),
     (
         &["format_version", "seed", "heat.edges_ms", "backlog.wanted_", "cold_reads.wanted_"],
@@ -25,6 +25,7 @@ const UNCHECKED: [(&[&str], &str); 12] = [
     (&["copies.", "faults."], "it needs `--fault`, which acts on real processes"),
     (&["backlog."], "the ledger cannot tell when loadgen pauses its consumers"),
     (&["cold_reads."], "the stub has no tiered storage"),
+    (&["watched_group."], "the stub has no group other than those of loadgen"),
     (&["racks."], "the stub has no racks"),
     (&["throttle."], "the stub has no quotas"),
     (&["transactions."], "the ledger does not count transactions"),

@@ -146,6 +146,7 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("fetch-max-wait-ms", Run, &[Consumers]),
     ("max-partition-fetch-bytes", Run, &[Consumers, NoShareGroup]),
     ("lag-interval", Run, &[]),
+    ("watch-group", Run, &[]),
     ("verify", Run, &[Consumers]),
     ("read-again", Run, &[Consumers]),
     ("without-timing", Run, &[]),

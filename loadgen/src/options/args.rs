@@ -358,6 +358,10 @@ pub(crate) struct Args {
     #[arg(long, default_value = "1s", value_parser = parse_duration, help_heading = "Measurement")]
     #[serde(serialize_with = "duration_text")]
     pub(crate) lag_interval: Duration,
+    /// Report the lag of your own consumer group on --topic, from its committed offsets. loadgen
+    /// never joins the group, changes its offsets or deletes the topic
+    #[arg(long, value_name = "GROUP", help_heading = "Measurement")]
+    pub(crate) watch_group: Option<String>,
     /// Checks to apply to each consumed record
     #[arg(long, value_enum, default_value = "full", help_heading = "Measurement")]
     pub(crate) verify: Verify,
@@ -753,6 +757,7 @@ impl Args {
         self.check_cold_backlog()?;
         self.check_record_limit()?;
         self.check_cluster()?;
+        self.check_watched_group()?;
         for assertion in &self.assert {
             if self.consumer_count() == 0 && assertion.needs_consumers() {
                 return Err(format!("--assert {assertion} needs consumers, but --consumers is 0"));
@@ -781,6 +786,22 @@ impl Args {
             Some((flag, _)) => Err(format!("--cold-backlog cannot be used with {flag}; omit one")),
             None => Ok(()),
         }
+    }
+
+    fn check_watched_group(&self) -> Result<(), String> {
+        let why = match &self.watch_group {
+            None if self.assert.iter().any(Assertion::needs_watched_group) => {
+                "an objective on group.lag needs a group; set --watch-group"
+            }
+            Some(name) if name.is_empty() || name.len() > i16::MAX as usize => {
+                "--watch-group needs the group.id of your consumers"
+            }
+            Some(_) if self.bootstrap_server.is_none() || self.topic.is_none() => {
+                "--watch-group needs the --bootstrap-server and the --topic that the group reads"
+            }
+            _ => return Ok(()),
+        };
+        Err(why.to_owned())
     }
 
     /// Rejects options that apply only to an embedded cluster or only to an external one, and

@@ -56,6 +56,7 @@ fn reasons(result: &RunResult) -> Vec<String> {
             format!("objectives: {met} of {all} met{}", unmet.concat()),
         );
     }
+    reasons.extend(result.watched_group.iter().map(ToString::to_string));
     reasons.extend(summary::slow_consumers(result));
     reasons.extend(summary::faults_in_brief(result));
     reasons

@@ -33,6 +33,7 @@ fn timeline<'c>(result: &RunResult, title: &'c str, y: &'c str) -> Chart<'c> {
 pub(crate) fn of_run(result: &RunResult) -> String {
     let mut body = format!("<h1>{}</h1>", escape(&summary::cluster(result)));
     body += &first_screen(result);
+    body += &watched_group(result).unwrap_or_default();
     for section in [latency, throughput, lag, resources, verification, partitions, about] {
         section(result, &mut body);
     }
@@ -78,6 +79,18 @@ fn main_figures(result: &RunResult) -> String {
         ("max lag, records", records(result.max_lag())),
         ("lost / duplicated / reordered / corrupt", summary::verification_counts(result)),
     ])
+}
+
+fn watched_group(result: &RunResult) -> Option<String> {
+    let group = result.watched_group.as_ref()?;
+    let mut chart = timeline(result, "Lag by committed offsets, summed over partitions", "records");
+    chart.x_range = Some((group.points.first()?.0.min(chart.x_range?.0), group.points.last()?.0));
+    Some(format!(
+        "<h2>Lag of group {}</h2>{}<p class=\"lead\">The lag drops at each commit. The group keeps \
+         up if the low points do not rise. The other sections describe loadgen's own clients.</p>",
+        escape(&group.name),
+        lines(&chart, &[Line::new(group.name.clone(), group.points.clone())])
+    ))
 }
 
 fn latency(result: &RunResult, body: &mut String) {

@@ -5,6 +5,7 @@ use crate::options::args::default_producers;
 use crate::verdict::error_codes::has_storage_error;
 use crate::verdict::reason::Cause;
 use crate::verdict::result::{FaultFound, Objective, Outcome, Product, RunResult, ThrottleFound};
+use crate::verdict::watched_group::LagTrend;
 
 /// Metadata is polled five times in this period, so a longer gap means that no broker responded.
 const METADATA_GAP_S: f64 = 1.0;
@@ -173,8 +174,15 @@ fn uncommon_options(result: &RunResult) -> String {
 /// The verdict as reports word it. Unlike the `verdict` field of result.json, it names overload and
 /// throttling.
 pub(crate) fn verdict(result: &RunResult) -> &str {
+    let watched = result.watched_group.as_ref().map(|group| group.trend);
     match result.outcome() {
+        Outcome::Passed if watched == Some(LagTrend::Growing) => {
+            "fine, but the watched group fell behind"
+        }
         Outcome::Passed if has_slow_consumers(result) => "fine, but the consumers fell behind",
+        Outcome::Passed if watched == Some(LagTrend::Unknown) => {
+            "fine, but the trend of the watched group is unknown"
+        }
         Outcome::Overloaded => "THE CLUSTER DID NOT KEEP UP",
         Outcome::Throttled => "A QUOTA LIMITED THE RUN",
         Outcome::VerificationFailed => "RECORDS LOST, DUPLICATED, REORDERED OR CORRUPT",
@@ -221,6 +229,7 @@ pub(crate) fn findings(result: &RunResult) -> Vec<Finding> {
     let circumstances = (throttling("produce", result.throttle.produce).into_iter())
         .chain(throttling("fetch", result.throttle.fetch))
         .chain(quota_limit(result))
+        .chain(result.watched_group.iter().map(ToString::to_string))
         .chain(slow_consumers(result))
         .chain(idle_consumers(result))
         .chain(own_limit(result))

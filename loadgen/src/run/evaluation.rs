@@ -265,6 +265,7 @@ pub(crate) fn evaluate(mut found: Measurements<'_>) -> RunResult {
         transactions: args.is_transactional().then(|| transactions(&produced)),
         backlog: found.backlog.take(),
         cold_reads: found.cold_reads.take(),
+        watched_group: found.watched_group.take(),
         racks: args.client_rack.as_ref().map(|_| racks(&produced, &consumed)),
         partitions: found.monitor.accounting.lag.partitions(&acknowledged_by_slot(&found)),
         series: std::mem::take(&mut found.monitor.samples),

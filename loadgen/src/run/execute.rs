@@ -21,6 +21,7 @@ use crate::run::replicas::ReplicaMonitor;
 use crate::run::reread::{Reread, reread};
 use crate::run::target::Target;
 use crate::run::topics::{bootstrap, clean_up, delete_topics, settings_of, topics_of};
+use crate::run::watched_group::{GroupWatcher, await_backlog};
 use crate::run::{cluster, cold_reads, environment, registry};
 use crate::session::Session;
 use crate::terminal::{erase_progress_line, status};
@@ -79,6 +80,7 @@ pub(crate) async fn execute(
     session: &Session,
     dir: &Path,
 ) -> Result<RunResult, Failure> {
+    Box::pin(await_backlog(args, target, session)).await?;
     let (result, args) = measure(args, target, session, dir).await?;
     report::write_all(&result, &args, dir)?;
     Ok(result)
@@ -288,6 +290,7 @@ pub(crate) async fn measure(
     };
     until_assigned(&args, &progress, &workers, session).await;
     check_consumers(&progress, &mut workers).await?;
+    let watcher = GroupWatcher::start(&args, &ready.job.layout, &ready.job.servers).await;
 
     // The schedule is fixed before any producer runs, and its start leaves the producers time to
     // get ready.
@@ -306,6 +309,11 @@ pub(crate) async fn measure(
     let args = with_actual_warmup(args, Duration::from_nanos(window.start().since(start)));
     let Collected { produced, consumed, received, drain, reread } =
         collect(&ready, &mut workers, &mut monitor, (window, cut.as_ref()), session).await;
+let limit = drain_deadline(&args, window, cut.is_some());
+let watched_group = match watcher {
+Some(watcher) => Some(watcher.finish(&args, window, limit, session).await),
+None => None,
+};
     let is_interrupted = reread.error.is_some() && session.is_interrupted();
     let cut = cut.or(is_interrupted.then_some(AbortReason::Interrupted));
     if !matches!(cut, Some(AbortReason::Unreachable(_))) {
@@ -323,6 +331,7 @@ pub(crate) async fn measure(
         topic_settings: ready.topic_settings,
         backlog,
         cold_reads,
+        watched_group,
         agents: workers.clocks(),
         lost_workers: workers.lost(),
         environment: ready.environment,

@@ -92,14 +92,19 @@ impl LogEnds {
         ends
     }
 
+    /// The high watermarks, whatever the isolation level of the run. Later calls of `get` return them too.
+pub(super) async fn high_watermarks(&mut self) -> Result<Vec<i64>, String> {
+(self.read_committed, self.needs_log_ends) = (false, false);
+Ok(self.get(&vec![0; self.layout.slots()]).await?.iter().map(|end| end.readable).collect())
+}
+
     /// The high watermarks. It retries, because the leaders of a new topic may be creating its logs.
     pub(super) async fn first(mut self) -> Result<Vec<i64>, String> {
-        (self.read_committed, self.needs_log_ends) = (false, false);
         let until = clock::now() + FIRST_ENDS_TIMEOUT + LOG_CREATION * self.layout.slots() as u32;
         loop {
-            match self.get(&vec![0; self.layout.slots()]).await {
+            match self.high_watermarks().await {
                 Err(_) if clock::now() < until => timer::sleep(Duration::from_millis(100)).await,
-                done => return Ok(done?.iter().map(|end| end.readable).collect()),
+                done => return done,
             }
         }
     }

@@ -12,6 +12,7 @@ use crate::verdict::reason::IDLE_CONSUMERS;
 use crate::verdict::result::{
     AgentClock, BacklogFound, ClusterFound, ColdReadsFound, CopiesFound, Environment, FaultFound,
 };
+use crate::verdict::watched_group::WatchedGroup;
 use crate::workers::consumer::ConsumerOutcome;
 use crate::workers::layout::Layout;
 use crate::workers::producer::ProducerOutcome;
@@ -39,6 +40,7 @@ pub(crate) struct Measurements<'r> {
     pub(crate) topic_settings: BTreeMap<String, String>,
     pub(crate) backlog: Option<BacklogFound>,
     pub(crate) cold_reads: Option<ColdReadsFound>,
+    pub(crate) watched_group: Option<WatchedGroup>,
     pub(crate) agents: Vec<AgentClock>,
     pub(crate) environment: Environment,
     pub(crate) window: Window,

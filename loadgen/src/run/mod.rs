@@ -33,3 +33,4 @@ pub(crate) mod topics;
 mod validity;
 mod verification;
 pub(crate) mod warmup;
+mod watched_group;

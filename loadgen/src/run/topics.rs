@@ -157,7 +157,8 @@ impl Retention {
 
 /// Deletes the topics that a run created, unless they are to be kept.
 pub(super) async fn delete_topics(args: &Args, target: &Target, created: &[String]) {
-    if args.keep_topic || target.is_temporary() {
+    // Deleting a topic would also delete the offsets of the watched group.
+    if args.keep_topic || args.watch_group.is_some() || target.is_temporary() {
         return;
     }
     if let Ok((mut connection, _)) = bootstrap(target.servers(), &args.client()).await {

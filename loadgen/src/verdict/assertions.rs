@@ -2,6 +2,7 @@
 
 use crate::load::{kept_as_text, number, seconds, warn_without_unit};
 use crate::verdict::result::{LatencyFound, Objective, RunResult};
+use crate::verdict::watched_group::LagTrend;
 use std::str::FromStr;
 
 /// The generator's timing resolution. A smaller generator delay never makes an objective
@@ -35,7 +36,7 @@ enum Comparison {
 }
 
 /// The metrics other than latency percentiles, with their units.
-const METRICS: [(&str, Unit); 15] = [
+const METRICS: [(&str, Unit); 18] = [
     ("rate", Unit::Percent),
     ("throughput", Unit::Count),
     ("consumed", Unit::Count),
@@ -43,6 +44,9 @@ const METRICS: [(&str, Unit); 15] = [
     ("lag.end", Unit::Count),
     ("lag.slope", Unit::Count),
     ("lag.time.max", Unit::Milliseconds),
+    ("group.lag.max", Unit::Count),
+    ("group.lag.end", Unit::Count),
+    ("group.lag.slope", Unit::Count),
     ("drain", Unit::Milliseconds),
     ("errors", Unit::Count),
     ("failed", Unit::Count),
@@ -133,6 +137,10 @@ impl Assertion {
             .any(|start| self.metric.starts_with(start))
     }
 
+    pub(crate) fn needs_watched_group(&self) -> bool {
+        self.metric.starts_with("group.")
+    }
+
     pub(crate) fn limits_failures(&self) -> bool {
         ["failed", "errors"].contains(&self.metric.as_str())
     }
@@ -167,6 +175,7 @@ impl Assertion {
             values?.into_iter().reduce(f64::max).filter(|_| result.lag.samples_measured > 0)
         };
         let known = |count: u64| verified.complete.then_some(count as f64);
+        let watched = result.watched_group.as_ref();
         match self.metric.as_str() {
             "rate" => Some(result.throughput.schedule_met * 100.0),
             "throughput" => Some(result.throughput.acknowledged_per_s),
@@ -187,6 +196,10 @@ impl Assertion {
                 slopes?.into_iter().reduce(f64::max)
             }
             "lag.time.max" => over_groups(|group| group.max_time_ms),
+            "group.lag.max" => Some(watched?.max_records? as f64),
+            "group.lag.end" => Some(watched?.end_records? as f64),
+            "group.lag.slope" if watched?.trend == LagTrend::Stable => Some(0.0),
+            "group.lag.slope" => watched?.growth_per_s,
             "drain" => result.lag.drain_s.map(|seconds| seconds * 1e3),
             "errors" => Some(result.errors.values().sum::<u64>() as f64),
             "failed" => Some((result.failed_records + result.unsent_records) as f64),
@@ -226,6 +239,9 @@ impl Assertion {
     /// upper limit: an outage did not end, or records were never acknowledged or never processed.
     fn is_lower_bound(&self, found: f64, result: &RunResult) -> bool {
         let latency = match self.metric.split_once('.').unwrap_or_default().0 {
+            "group" if self.metric == "group.lag.max" => {
+                return result.watched_group.as_ref().is_some_and(|one| one.gap.is_some());
+            }
             "outage" => return result.faults.iter().any(|one| one.outage_is_open),
             "produce" | "ack" => &result.latency.produce,
             "e2e" => &result.latency.end_to_end,

@@ -7,3 +7,4 @@ pub(crate) mod outcome;
 pub(crate) mod periods;
 pub(crate) mod reason;
 pub(crate) mod result;
+pub(crate) mod watched_group;

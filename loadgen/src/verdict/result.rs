@@ -5,6 +5,7 @@ use crate::redaction;
 use crate::verdict::not_verified::NotVerified;
 use crate::verdict::periods::Periods;
 use crate::verdict::reason::Reason;
+use crate::verdict::watched_group::WatchedGroup;
 use model::text::{REDACTED, is_secret_name, redacted};
 use properties::text_file;
 use schemars::JsonSchema;
@@ -93,6 +94,9 @@ pub(crate) struct RunResult {
     /// The outcome of `--cold-backlog`, if it was set.
     #[serde(default)]
     pub(crate) cold_reads: Option<ColdReadsFound>,
+    /// The lag of the user's own consumer group, if `--watch-group` was set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) watched_group: Option<WatchedGroup>,
     /// The traffic between racks, if `--client-rack` was set.
     #[serde(default)]
     pub(crate) racks: Option<RackTraffic>,
@@ -846,7 +850,8 @@ impl RunResult {
             *argument = redacted(argument);
         }
         let details = self.invalid.iter_mut().map(|reason| &mut reason.details);
-        for message in self.notes.iter_mut().chain(details) {
+        let causes = self.watched_group.iter_mut().flat_map(|one| [&mut one.cause, &mut one.gap]);
+        for message in self.notes.iter_mut().chain(details).chain(causes.flatten()) {
             *message = redaction::message(message);
         }
         for (error, count) in std::mem::take(&mut self.errors) {

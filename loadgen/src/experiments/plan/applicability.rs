@@ -106,6 +106,7 @@ fn for_measuring(args: &mut PlanArgs) -> Result<(), String> {
         ("cold-backlog", take(&mut run.cold_backlog) > 0.0, steady),
         ("late-groups", take(&mut run.late_groups) > 0, steady),
         ("scale-consumers", take(&mut run.scale_consumers), steady),
+        ("watch-group", run.watch_group.take().is_some(), "plan sizes brokers; use loadgen search"),
         ("junit", run.junit.take().is_some(), "plan exceeds the objectives on purpose"),
         ("metrics-listen", run.metrics_listen.take().is_some(), short),
         ("full-screen", take(&mut run.full_screen), short),

@@ -11,7 +11,7 @@ use crate::exit::{ExitStatus, Failure};
 use crate::experiments::batch;
 use crate::load::schedule::Profile;
 use crate::load::{Rate, number, seconds};
-use crate::numbers::{records, thousands};
+use crate::numbers::thousands;
 use crate::options::args::Args;
 use crate::options::flags::Variant;
 use crate::options::{applicability, given};
@@ -20,6 +20,7 @@ use crate::run::execute::execute;
 use crate::run::target::Target;
 use crate::session::Session;
 use crate::verdict::result::RunResult;
+use clap::builder::ArgPredicate;
 use report::Report;
 use std::time::Duration;
 use trial::Trial;
@@ -37,8 +38,9 @@ const ATTEMPTS_MAX: u32 = 3;
 /// Options of `loadgen search`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct SearchArgs {
-    /// Initial rate in records per second
+    /// Initial rate in records per second. With --watch-group, the default is 100
     #[arg(long, default_value = "10k", value_parser = rate, help_heading = "Search")]
+    #[arg(default_value_if("watch_group", ArgPredicate::IsPresent, "100"))]
     from: f64,
     /// Highest rate to try
     #[arg(long, default_value = "100M", value_parser = rate, help_heading = "Search")]
@@ -57,6 +59,12 @@ pub(crate) struct SearchArgs {
 }
 
 impl SearchArgs {
+    fn has_default_objective(&self) -> bool {
+        self.run.assert.is_empty()
+            && self.run.consumer_count() > 0
+            && self.run.watch_group.is_none()
+    }
+
     /// The options of a trial at this rate.
     fn trial(&self, rate: f64, confirms: bool) -> Args {
         let mut run = self.run.clone();
@@ -64,7 +72,7 @@ impl SearchArgs {
         if let Some(seconds) = self.confirm_duration.filter(|_| confirms) {
             run.duration = Duration::from_secs_f64(seconds);
         }
-        if run.assert.is_empty() && run.consumer_count() > 0 {
+        if self.has_default_objective() {
             run.assert.push(DEFAULT_OBJECTIVE.parse().expect("an objective"));
         }
         (run.quiet, run.dry_run, run.metrics_listen) = (true, false, None);
@@ -88,7 +96,7 @@ impl SearchArgs {
             ),
             (given::is_typed("from") && self.from > self.max, "--from must not exceed --max"),
             (
-                run.without_timing && run.assert.is_empty() && run.consumer_count() > 0,
+                run.without_timing && self.has_default_objective(),
                 "the default objective limits a latency; omit --without-timing or set --assert",
             ),
             (
@@ -172,7 +180,7 @@ impl Search {
             (None, Some((failed, _))) if failed <= RATE_MIN => None,
             // A lower rate would be just as inconclusive: the machine is too busy or too slow for a
             // measurement.
-            (None, Some((_, TrialOutcome::Invalid | TrialOutcome::TooFew))) => None,
+            (None, Some((_, outcome))) if outcome != TrialOutcome::Fail => None,
             (None, Some((failed, _))) => Some(round(failed / 2.0).max(RATE_MIN)),
             (Some(passed), Some((failed, _))) => {
                 // Bisect at the geometric mean.
@@ -205,7 +213,8 @@ struct TrialRunner<'s> {
 }
 
 impl TrialRunner<'_> {
-    /// Runs trials at `rate` until one is valid, at most `ATTEMPTS_MAX` times.
+    /// Runs trials at `rate` until one is valid, at most `ATTEMPTS_MAX` times. An unknown lag gets
+    /// one more trial, because a new group may not have committed every partition yet.
     async fn trial_with_retries(
         &mut self,
         rate: f64,
@@ -213,8 +222,11 @@ impl TrialRunner<'_> {
     ) -> Result<TrialOutcome, Failure> {
         let mut outcome = TrialOutcome::Invalid;
         for _ in 0..ATTEMPTS_MAX {
-            outcome = self.trial(rate, phase).await?;
-            if outcome != TrialOutcome::Invalid || self.session.is_interrupted() {
+            let previous = std::mem::replace(&mut outcome, self.trial(rate, phase).await?);
+            let is_newly_unknown = outcome == TrialOutcome::Unknown && previous != outcome;
+            if outcome != TrialOutcome::Invalid && !is_newly_unknown
+                || self.session.is_interrupted()
+            {
                 break;
             }
         }
@@ -238,7 +250,7 @@ impl TrialRunner<'_> {
             thousands(rate),
             trial.produce_p99_text,
             trial.end_to_end_p99_text,
-            records(trial.max_lag_records),
+            trial.lag_text(),
             trial.why
         );
         batch::progress(&self.args.run, &line);
@@ -293,7 +305,8 @@ pub(crate) async fn run(mut args: SearchArgs, session: Session) -> Result<ExitSt
     batch::write_junit(&args.run, named)?;
     looked?;
     let too_few = searching.trials.iter().any(|trial| trial.said == TrialOutcome::TooFew);
-    let is_undecided = search.failed.is_some_and(|(_, outcome)| outcome != TrialOutcome::Fail);
+    let is_undecided = search.failed.is_some_and(|(_, outcome)| outcome != TrialOutcome::Fail)
+        || searching.trials.last().is_some_and(|trial| trial.said == TrialOutcome::Unknown);
     Ok(match confirmed {
         _ if session.is_interrupted() => ExitStatus::Interrupted,
         _ if searching.results.iter().any(RunResult::has_failed_verification) => {
@@ -317,7 +330,7 @@ async fn find_confirmed_rate(
             let both = search.passed().is_some() && search.failed.is_some();
             let phase = if both { "bisect" } else { "bracket" };
             let outcome = searching.trial_with_retries(rate, phase).await?;
-            if session.is_interrupted() {
+            if session.is_interrupted() || outcome == TrialOutcome::Unknown {
                 return Ok(None);
             }
             search.record_outcome(rate, outcome);
@@ -326,7 +339,7 @@ async fn find_confirmed_rate(
         let mut passes = 0;
         while passes < confirm {
             let outcome = searching.trial_with_retries(rate, "confirm").await?;
-            if session.is_interrupted() {
+            if session.is_interrupted() || outcome == TrialOutcome::Unknown {
                 return Ok(None);
             }
             if outcome != TrialOutcome::Pass {

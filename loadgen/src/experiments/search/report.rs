@@ -2,7 +2,7 @@
 
 use super::trial::{Trial, TrialOutcome};
 use crate::exit::Failure;
-use crate::numbers::{counted, records, thousands};
+use crate::numbers::{counted, thousands};
 use crate::options::args::Args;
 use crate::redaction;
 use crate::report::charts::{Chart, Line, Scale, escape, lines};
@@ -86,10 +86,10 @@ impl Report<'_> {
     }
 
     fn goal(&self) -> String {
-        match self.objectives.is_empty() {
-            true => "the offered rate".to_owned(),
-            false => self.objectives.join(", "),
-        }
+        let group =
+            self.options.watch_group.iter().map(|name| format!("a stable lag of group {name}"));
+        let goals: Vec<String> = group.chain(self.objectives.iter().cloned()).collect();
+        if goals.is_empty() { "the offered rate".to_owned() } else { goals.join(", ") }
     }
 
     fn headline(&self) -> String {
@@ -138,7 +138,7 @@ impl Report<'_> {
                 thousands(trial.achieved_per_s),
                 trial.produce_p99_text.clone(),
                 trial.end_to_end_p99_text.clone(),
-                records(trial.max_lag_records),
+                trial.lag_text(),
                 trial.why.clone(),
             ]
         };
@@ -147,7 +147,7 @@ impl Report<'_> {
 
     /// Charts a figure of each trial over its rate.
     fn chart(&self, title: &str, unit: &str, figure: fn(&Trial) -> Option<f64>) -> String {
-        use TrialOutcome::{Fail, Invalid, Pass, TooFew};
+        use TrialOutcome::{Fail, Invalid, Pass, TooFew, Unknown};
         let mut chart = Chart::new(title, "records/s offered (log)", unit);
         (chart.x_scale, chart.y_scale) = (Scale::Log, Scale::Log);
         let points = |outcomes: &[TrialOutcome]| -> Vec<(f64, f64)> {
@@ -157,7 +157,7 @@ impl Report<'_> {
         let drawn = [
             Line::new("passed", points(&[Pass])).dots(),
             Line::new("failed", points(&[Fail])).dots(),
-            Line::new("inconclusive", points(&[Invalid, TooFew])).dots().hollow(),
+            Line::new("inconclusive", points(&[Invalid, TooFew, Unknown])).dots().hollow(),
         ];
         lines(&chart, &drawn)
     }
@@ -178,6 +178,10 @@ impl Report<'_> {
             html::verdict(self.confirmed.is_some(), conclusion),
             html::cards(&shares),
         );
+        if self.options.watch_group.is_some() {
+            let lag = |trial: &Trial| Some(trial.watched_group.as_ref()?.max_records? as f64);
+            body += &self.chart("Highest lag of the watched group", "records (log)", lag);
+        }
         let p99 = |trial: &Trial| trial.end_to_end_p99_ms.or(trial.produce_p99_ms);
         body += &self.chart("Latency by offered rate", "p99 ms (log)", p99);
         body += &html::table(&COLUMNS, &self.rows());

@@ -1,8 +1,10 @@
 //! One trial of a search, and the decision whether it passed.
 
+use crate::numbers::records;
 use crate::report::summary;
 use crate::verdict::reason::Cause;
 use crate::verdict::result::{Diagnosis, GroupLag, Limit, Objective, Outcome, RunResult};
+use crate::verdict::watched_group::{LagTrend, WatchedGroup};
 
 /// The fraction of the schedule that a trial must achieve for its rate to count as reached.
 const RATE_MET: f64 = 0.99;
@@ -17,6 +19,8 @@ pub(crate) enum TrialOutcome {
     Invalid,
     /// There were too few records to evaluate the objective, so a retry would not help.
     TooFew,
+    /// The commits of the watched group do not show whether it kept up.
+    Unknown,
 }
 
 /// One run of the search at a fixed rate.
@@ -38,6 +42,8 @@ pub(super) struct Trial {
     pub(super) outcome: Outcome,
     pub(super) limit: Option<Limit>,
     pub(super) caveats: Vec<String>,
+    /// The figures of the watched group, without its timeline.
+    pub(super) watched_group: Option<WatchedGroup>,
 }
 
 impl Trial {
@@ -68,8 +74,17 @@ impl Trial {
             produce_p99_text: produce.show(produce.p99_ms),
             end_to_end_p99_text: end_to_end.show(end_to_end.p99_ms),
             outcome: result.outcome(),
+            watched_group: result
+                .watched_group
+                .clone()
+                .map(|all| WatchedGroup { points: Vec::new(), ..all }),
             limit: is_quota.then_some(Limit::Quota).or(diagnosis.map(|found| found.limit)),
         }
+    }
+
+    /// The highest lag of the watched group, or else of loadgen's own groups.
+    pub(super) fn lag_text(&self) -> String {
+        self.watched_group.as_ref().map_or(records(self.max_lag_records), WatchedGroup::max_text)
     }
 
     /// The name of the subdirectory that holds the run of the trial with this number.
@@ -80,6 +95,35 @@ impl Trial {
 
 /// Decides whether a run met its objectives, and returns the reason if it did not.
 pub(crate) fn evaluate_trial(result: &RunResult) -> (TrialOutcome, String) {
+    let (outcome, why) = evaluate_run(result);
+    let Some(group) = result.watched_group.as_ref().filter(|_| outcome != TrialOutcome::Fail)
+    else {
+        return (outcome, why);
+    };
+    match (group.trend, &group.gap) {
+        // A stall of loadgen ends in a burst, which can leave a lag at a sustainable rate.
+        (LagTrend::Growing, _) if has_stalled(result) => {
+            (TrialOutcome::Invalid, format!("loadgen stalled, and {}", group.conclusion()))
+        }
+        (LagTrend::Growing, _) => (TrialOutcome::Fail, group.conclusion()),
+        (LagTrend::Unknown, _) => (TrialOutcome::Unknown, group.conclusion()),
+        (_, Some(gap)) if outcome != TrialOutcome::Pass => {
+            (TrialOutcome::Unknown, format!("group {} had an unknown lag: {gap}", group.name))
+        }
+        _ => (outcome, why),
+    }
+}
+
+/// Whether loadgen's longest delay held back as many records as the watched group fell behind.
+fn has_stalled(result: &RunResult) -> bool {
+    let held =
+        result.latency.generator_lateness.max_ms / 1e3 * result.throughput.acknowledged_per_s;
+    let growth_per_s = result.watched_group.as_ref().and_then(|group| group.growth_per_s);
+    growth_per_s.is_some_and(|per_s| held >= per_s * result.measured_s)
+}
+
+/// The outcome of a trial without regard to the trend of a watched group.
+fn evaluate_run(result: &RunResult) -> (TrialOutcome, String) {
     let verified = &result.verification;
     if verified.lost + verified.duplicated + verified.out_of_order + verified.damaged > 0
         || result.has_failed_verification()
@@ -168,6 +212,21 @@ mod tests {
     fn outcome_with(objective: &str, mut result: RunResult) -> TrialOutcome {
         result.objectives = vec![objective.parse::<Assertion>().unwrap().evaluate(&result)];
         evaluate_trial(&result).0
+    }
+
+    #[test]
+    fn trial_passes_only_if_the_watched_group_is_known_to_keep_up() {
+        for (trend, gap, outcome) in [
+            (LagTrend::Stable, None, TrialOutcome::Pass),
+            (LagTrend::Draining, None, TrialOutcome::Pass),
+            (LagTrend::Growing, None, TrialOutcome::Fail),
+            (LagTrend::Unknown, None, TrialOutcome::Unknown),
+            (LagTrend::Stable, Some("an error".to_owned()), TrialOutcome::Unknown),
+        ] {
+            let group = WatchedGroup { trend, gap, max_records: Some(5), ..Default::default() };
+            let result = RunResult { watched_group: Some(group), ..RunResult::example() };
+            assert_eq!(outcome_with("group.lag.max<9", result), outcome, "{trend:?}");
+        }
     }
 
     #[test]
