@@ -164,6 +164,13 @@ fn lines(text: &str) -> Vec<Vec<u8>> {
     lines.filter(|line| !line.trim_ascii().is_empty()).map(<[u8]>::to_vec).collect()
 }
 
+/// The number of the first value that is not JSON, such as a comment, in a file with JSON objects.
+fn first_stray_line(lines: &[Vec<u8>]) -> Option<usize> {
+    let is_json = |line: &[u8]| serde_json::from_slice::<IgnoredAny>(line).is_ok();
+    let index = lines.iter().position(|line| !is_json(line))?;
+    lines.iter().any(|line| line.starts_with(b"{") && is_json(line)).then_some(index + 1)
+}
+
 /// Splits text into its lines, or into its JSON documents if one of them spans several lines.
 fn documents(text: &str) -> Result<Vec<Vec<u8>>, String> {
     let lines = lines(text);
@@ -182,7 +189,14 @@ fn documents(text: &str) -> Result<Vec<Vec<u8>>, String> {
     if lines.last().is_some_and(|line| line.starts_with(b"</")) {
         return Err("the file has XML that spans several lines".to_owned());
     }
-    let Some(open) = lines.iter().position(opens_json) else { return Ok(lines) };
+    let Some(open) = lines.iter().position(opens_json) else {
+        if let Some(number) = first_stray_line(&lines) {
+            warn_once(&format!(
+                "--payload-file: value {number} is not JSON, unlike others; it is sent unchanged"
+            ));
+        }
+        return Ok(lines);
+    };
     let mut stream = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
     let (mut values, mut start) = (Vec::new(), 0);
     while let Some(document) = stream.next() {
@@ -203,6 +217,13 @@ mod tests {
         let delimiter: Delimiter = delimiter.parse().unwrap();
         assert_eq!(delimiter.to_string().parse().as_ref(), Ok(&delimiter));
         split(bytes, Some(&delimiter)).unwrap()
+    }
+
+    #[test]
+    fn line_that_is_not_json_is_stray_only_among_json_objects() {
+        let found =
+            ["{}\n// note\n{}", "{}\n[1]", "1\nnote"].map(|text| first_stray_line(&lines(text)));
+        assert_eq!(found, [Some(2), None, None]);
     }
 
     #[test]

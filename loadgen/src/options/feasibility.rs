@@ -2,6 +2,7 @@
 //! refuses such a load. A run only warns, and still writes its report.
 
 use crate::load::Warmup;
+use crate::load::envelope::{ENVELOPE_BYTES, HEADER};
 use crate::load::schedule::Arrivals;
 use crate::options::args::{Args, GroupProtocol, OffsetReset};
 use model::Compression;
@@ -157,7 +158,12 @@ impl Args {
     /// Fails if the largest record exceeds this value of the topic's `max.message.bytes`.
     pub(crate) fn check_batch_limit(&self, limit: usize) -> Result<(), String> {
         const RECORD_OVERHEAD: usize = 40;
+        let (flag, header) = match self.payload_file {
+            Some(_) => ("--payload-file", HEADER.len() + ENVELOPE_BYTES),
+            None => ("--record-size", 0),
+        };
         let bytes = self.value_bytes_max()
+            + header
             + self.key_bytes() as usize
             + BATCH_HEADER_BYTES
             + RECORD_OVERHEAD;
@@ -165,7 +171,7 @@ impl Args {
             return Ok(());
         }
         Err(format!(
-            "--record-size: a batch with one record needs {bytes} bytes, but the topic has \
+            "{flag}: a batch with one record needs {bytes} bytes, but the topic has \
              max.message.bytes={limit}; use smaller records or --topic-config \
              max.message.bytes={bytes}"
         ))
