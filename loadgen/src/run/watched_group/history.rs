@@ -19,6 +19,8 @@ const JITTER_S: f64 = 0.1;
 const JITTER_RECORDS: f64 = 2.0;
 /// A lag counts as stable only if it was observed for this multiple of the troughs' uncertainty.
 const STABLE_SPAN_FACTOR: f64 = 20.0;
+/// The interval of this number of commits decides whether the next one is overdue.
+const RECENT_COMMITS: usize = 64;
 /// The result keeps the extremes of at most this number of periods for its chart.
 const CHART_PERIODS: usize = 300;
 
@@ -33,6 +35,9 @@ pub(super) struct Offsets {
 struct Sample {
     at: Nanos,
     lag: i64,
+    /// The part of the lag that is not just waiting for the next commit: what each partition's
+    /// latest commit left, or all of its lag if a commit is overdue.
+    backlog: i64,
     end: i64,
     follows_commit: bool,
     /// The time since the previous sample, within which the commit happened.
@@ -44,8 +49,15 @@ struct Partition {
     committed: Option<i64>,
     end: i64,
     committed_at: Option<Nanos>,
+    /// The lag right after the latest commit.
+left: i64,
     /// The time since which the partition has had a lag and no commit.
     pending_since: Option<Nanos>,
+}
+
+impl Partition {
+/// The lag, or its upper bound if the partition has no commit.
+fn lag_max(&self) -> i64 { self.end - self.committed.unwrap_or(0) }
 }
 
 /// All observations of a group.
@@ -63,6 +75,13 @@ fn seconds(from: Nanos, to: Nanos) -> f64 {
     to.since(from) as f64 / 1e9
 }
 
+fn median(intervals_ns: &[u64]) -> Option<Duration> {
+let (mut all, middle) = (intervals_ns.to_vec(), intervals_ns.len() / 2);
+(!all.is_empty()).then(|| Duration::from_nanos(*all.select_nth_unstable(middle).1))
+}
+
+fn commit_period_s(interval: Duration) -> f64 { interval.as_secs_f64() * PERIOD_INTERVALS + JITTER_S }
+
 /// The sample with the lowest lag, preferably one that follows a commit.
 fn trough(samples: &[Sample]) -> Sample {
     let lowest = samples.iter().min_by_key(|one| (!one.follows_commit && one.lag > 0, one.lag));
@@ -79,7 +98,7 @@ impl History {
         let sample = offsets.and_then(|offsets| {
             let follows_commit = self.update(previous, at, &offsets);
             let (end, step_s) = (offsets.ends.iter().sum(), seconds(previous, at));
-            Ok(Sample { at, lag: self.lag()?, end, follows_commit, step_s })
+            Ok(Sample { at, lag: self.lag()?, backlog: self.backlog(at), end, follows_commit, step_s })
         });
         self.samples.push((at, sample));
     }
@@ -100,13 +119,21 @@ impl History {
                     (shortest_gap.min(gap), longest_wait.max(Some(wait)));
             }
             (partition.committed, partition.end) = (offsets.committed[slot], offsets.ends[slot]);
-            if partition.committed.unwrap_or(0) < partition.end {
+if is_first || partition.committed_at == Some(at) { partition.left = partition.lag_max(); }
+if partition.lag_max() > 0 {
                 partition.pending_since.get_or_insert(at);
             }
         }
         self.intervals_ns.extend(longest_wait.map(|wait| wait.min(shortest_gap)));
         longest_wait.is_some()
     }
+
+fn backlog(&self, at: Nanos) -> i64 {
+let recent = self.intervals_ns.rchunks(RECENT_COMMITS).next().and_then(median);
+let period_s = recent.map_or(0.0, commit_period_s);
+let is_overdue = |one: &Partition| one.pending_since.is_some_and(|since| seconds(since, at) > period_s);
+self.partitions.iter().map(|one| if is_overdue(one) { one.lag_max() } else { one.left }).sum()
+}
 
     fn has_commits(&self) -> bool {
         self.partitions.iter().any(|one| one.committed.is_some())
@@ -149,14 +176,13 @@ impl History {
 
     /// Whether the group has commits, and may lag by more than `records` in a partition.
     pub(super) fn lags_by_more_than(&self, records: i64) -> bool {
-        let lags = |one: &Partition| one.end - one.committed.unwrap_or(0) > records;
+        let lags = |one: &Partition| one.lag_max() > records;
         self.has_commits() && self.partitions.iter().any(lags)
     }
 
     /// The median commit interval, if the group has committed since the first sample.
     pub(super) fn commit_interval(&self) -> Option<Duration> {
-        let (mut all, middle) = (self.intervals_ns.clone(), self.intervals_ns.len() / 2);
-        (!all.is_empty()).then(|| Duration::from_nanos(*all.select_nth_unstable(middle).1))
+median(&self.intervals_ns)
     }
 
     fn known(&self) -> impl DoubleEndedIterator<Item = &Sample> {
@@ -221,7 +247,7 @@ impl History {
         let Some((last, interval)) = last.zip(self.commit_interval()) else {
             return Err(format!("it did not commit during the run; {advice}"));
         };
-        let period_s = interval.as_secs_f64() * PERIOD_INTERVALS + JITTER_S;
+        let period_s = commit_period_s(interval);
         let idle_s = seconds(last.at, window.end());
         if idle_s > period_s && end_records.is_none_or(|remaining| remaining > last.lag) {
             return Err(format!(
@@ -267,7 +293,8 @@ fn compare_troughs(
     let uncertain_s = |high: Sample| high.step_s + burst_s + JITTER_S;
     let exceeds = |high: Sample, low: Sample| {
         let allowed_s = uncertain_s(high).max((1.0 - ACHIEVED_MIN) * span_s);
-        (high.lag - low.lag) as f64 > rate * allowed_s + JITTER_RECORDS
+// Troughs also move when the consumers' commits drift apart or their shares vary.
+(high.lag - low.lag).min(high.backlog) as f64 > rate * allowed_s + JITTER_RECORDS
     };
     if exceeds(late, lowest) {
         Ok((LagTrend::Growing, lowest, late))
@@ -333,6 +360,14 @@ mod tests {
             }
         }
     }
+
+#[test]
+fn consumers_whose_commits_drift_apart_keep_up() {
+for phase in [0.0, 0.3, 0.6] {
+let found = watch(30.0, 0.0, |slot, at_s| Some(500.0 * last_commit_s(at_s, [5.0, 5.4][slot], phase)));
+assert_eq!(found.trend, LagTrend::Stable, "{phase}: {found}");
+}
+}
 
     #[test]
     fn group_or_partition_without_commits_has_an_unknown_lag() {
