@@ -116,9 +116,10 @@ fn latencies(result: &RunResult) -> Vec<String> {
 /// The highest lag of any group, in records and in time.
 fn lag(result: &RunResult) -> String {
     let groups = &result.lag.groups;
+let label = if result.watched_group.is_some() { "lag of loadgen's own consumers" } else { "lag" };
     let Some(max) = result.max_lag() else {
         return format!(
-            "lag: no sample{}",
+            "{label}: no sample{}",
             if groups.is_empty() { " (--consumers 0)" } else { "" }
         );
     };
@@ -126,7 +127,7 @@ fn lag(result: &RunResult) -> String {
     let has = |trend: &&str| groups.iter().any(|group: &GroupLag| group.trend == *trend);
     let trend = ["growing", "unknown", "stable"].into_iter().find(has).unwrap_or(&groups[0].trend);
     format!(
-        "lag: max {} ({} ms){}, trend {trend}",
+        "{label}: max {} ({} ms){}, trend {trend}",
         counted(max as f64, "record"),
         or_dash(ms, |ms| format!("{ms:.1}")),
         if groups.len() > 1 {
