@@ -116,7 +116,8 @@ fn latencies(result: &RunResult) -> Vec<String> {
 /// The highest lag of any group, in records and in time.
 fn lag(result: &RunResult) -> String {
     let groups = &result.lag.groups;
-let label = if result.watched_group.is_some() { "lag of loadgen's own consumers" } else { "lag" };
+    let label =
+        if result.watched_group.is_some() { "lag of loadgen's own consumers" } else { "lag" };
     let Some(max) = result.max_lag() else {
         return format!(
             "{label}: no sample{}",

@@ -77,9 +77,9 @@ fn main_figures(result: &RunResult) -> String {
         ("end-to-end p99", p99(&latency.end_to_end)),
         ("produce p99", p99(&latency.produce)),
         match &result.watched_group {
-Some(group) => ("max lag of the watched group", group.max_text()),
-None => ("max lag, records", records(result.max_lag())),
-},
+            Some(group) => ("max lag of the watched group", group.max_text()),
+            None => ("max lag, records", records(result.max_lag())),
+        },
         ("lost / duplicated / reordered / corrupt", summary::verification_counts(result)),
     ])
 }

@@ -309,11 +309,11 @@ pub(crate) async fn measure(
     let args = with_actual_warmup(args, Duration::from_nanos(window.start().since(start)));
     let Collected { produced, consumed, received, drain, reread } =
         collect(&ready, &mut workers, &mut monitor, (window, cut.as_ref()), session).await;
-let limit = drain_deadline(&args, window, cut.is_some());
-let watched_group = match watcher {
-Some(watcher) => Some(watcher.finish(&args, window, limit, session).await),
-None => None,
-};
+    let limit = drain_deadline(&args, window, cut.is_some());
+    let watched_group = match watcher {
+        Some(watcher) => Some(watcher.finish(&args, window, limit, session).await),
+        None => None,
+    };
     let is_interrupted = reread.error.is_some() && session.is_interrupted();
     let cut = cut.or(is_interrupted.then_some(AbortReason::Interrupted));
     if !matches!(cut, Some(AbortReason::Unreachable(_))) {

@@ -93,10 +93,10 @@ impl LogEnds {
     }
 
     /// The high watermarks, whatever the isolation level of the run. Later calls of `get` return them too.
-pub(super) async fn high_watermarks(&mut self) -> Result<Vec<i64>, String> {
-(self.read_committed, self.needs_log_ends) = (false, false);
-Ok(self.get(&vec![0; self.layout.slots()]).await?.iter().map(|end| end.readable).collect())
-}
+    pub(super) async fn high_watermarks(&mut self) -> Result<Vec<i64>, String> {
+        (self.read_committed, self.needs_log_ends) = (false, false);
+        Ok(self.get(&vec![0; self.layout.slots()]).await?.iter().map(|end| end.readable).collect())
+    }
 
     /// The high watermarks. It retries, because the leaders of a new topic may be creating its logs.
     pub(super) async fn first(mut self) -> Result<Vec<i64>, String> {

@@ -12,8 +12,8 @@ pub(crate) enum Caveat {
     Invalid,
     Overloaded,
     ConsumersFellBehind,
-WatchedGroupFellBehind,
-WatchedGroupUnknown,
+    WatchedGroupFellBehind,
+    WatchedGroupUnknown,
     Throttled,
     ObjectiveMissed,
     ObjectiveUnknown,
@@ -27,14 +27,14 @@ impl Caveat {
     pub(crate) fn all_of(run: &RunResult) -> Vec<Self> {
         let has_objective = |outcome: &str| run.objectives.iter().any(|one| one.outcome == outcome);
         let is_overloaded = run.outcome() == Outcome::Overloaded;
-let watched = run.watched_group.as_ref().map(|group| group.trend);
+        let watched = run.watched_group.as_ref().map(|group| group.trend);
         let all = [
             (Self::VerificationFailed, run.has_failed_verification()),
             (Self::Invalid, !run.is_result()),
             (Self::Overloaded, is_overloaded && !run.only_consumers_fell_behind()),
             (Self::ConsumersFellBehind, run.has_growing_lag()),
-(Self::WatchedGroupFellBehind, watched == Some(LagTrend::Growing)),
-(Self::WatchedGroupUnknown, watched == Some(LagTrend::Unknown)),
+            (Self::WatchedGroupFellBehind, watched == Some(LagTrend::Growing)),
+            (Self::WatchedGroupUnknown, watched == Some(LagTrend::Unknown)),
             (Self::Throttled, run.throttle.produce.responses + run.throttle.fetch.responses > 0),
             (Self::ObjectiveMissed, has_objective("FAIL")),
             (Self::ObjectiveUnknown, has_objective("INCONCLUSIVE")),
@@ -51,8 +51,8 @@ let watched = run.watched_group.as_ref().map(|group| group.trend);
             Self::Invalid => "invalid",
             Self::Overloaded => "overloaded",
             Self::ConsumersFellBehind => "consumers fell behind",
-Self::WatchedGroupFellBehind => "watched group fell behind",
-Self::WatchedGroupUnknown => "trend of the watched group is unknown",
+            Self::WatchedGroupFellBehind => "watched group fell behind",
+            Self::WatchedGroupUnknown => "trend of the watched group is unknown",
             Self::Throttled => "throttled by a quota",
             Self::ObjectiveMissed => "objective missed",
             Self::ObjectiveUnknown => "objective not evaluated",
@@ -122,15 +122,15 @@ pub(crate) fn grouped_notes(runs: &[(String, &RunResult)]) -> Vec<String> {
 mod tests {
     use super::*;
 
-#[test]
-fn run_keeps_up_only_if_its_watched_group_does() {
-let mut run = RunResult::example();
-let fails = [LagTrend::Stable, LagTrend::Growing, LagTrend::Unknown].map(|trend| {
-run.watched_group.get_or_insert_default().trend = trend;
-Caveat::all_of(&run).into_iter().any(Caveat::is_failure)
-});
-assert_eq!(fails, [false, true, true]);
-}
+    #[test]
+    fn run_keeps_up_only_if_its_watched_group_does() {
+        let mut run = RunResult::example();
+        let fails = [LagTrend::Stable, LagTrend::Growing, LagTrend::Unknown].map(|trend| {
+            run.watched_group.get_or_insert_default().trend = trend;
+            Caveat::all_of(&run).into_iter().any(Caveat::is_failure)
+        });
+        assert_eq!(fails, [false, true, true]);
+    }
 
     #[test]
     fn verdict_of_a_passed_run_names_throttling_and_missing_verification() {

@@ -50,14 +50,16 @@ struct Partition {
     end: i64,
     committed_at: Option<Nanos>,
     /// The lag right after the latest commit.
-left: i64,
+    left: i64,
     /// The time since which the partition has had a lag and no commit.
     pending_since: Option<Nanos>,
 }
 
 impl Partition {
-/// The lag, or its upper bound if the partition has no commit.
-fn lag_max(&self) -> i64 { self.end - self.committed.unwrap_or(0) }
+    /// The lag, or its upper bound if the partition has no commit.
+    fn lag_max(&self) -> i64 {
+        self.end - self.committed.unwrap_or(0)
+    }
 }
 
 /// All observations of a group.
@@ -76,11 +78,13 @@ fn seconds(from: Nanos, to: Nanos) -> f64 {
 }
 
 fn median(intervals_ns: &[u64]) -> Option<Duration> {
-let (mut all, middle) = (intervals_ns.to_vec(), intervals_ns.len() / 2);
-(!all.is_empty()).then(|| Duration::from_nanos(*all.select_nth_unstable(middle).1))
+    let (mut all, middle) = (intervals_ns.to_vec(), intervals_ns.len() / 2);
+    (!all.is_empty()).then(|| Duration::from_nanos(*all.select_nth_unstable(middle).1))
 }
 
-fn commit_period_s(interval: Duration) -> f64 { interval.as_secs_f64() * PERIOD_INTERVALS + JITTER_S }
+fn commit_period_s(interval: Duration) -> f64 {
+    interval.as_secs_f64() * PERIOD_INTERVALS + JITTER_S
+}
 
 /// The sample with the lowest lag, preferably one that follows a commit.
 fn trough(samples: &[Sample]) -> Sample {
@@ -98,7 +102,14 @@ impl History {
         let sample = offsets.and_then(|offsets| {
             let follows_commit = self.update(previous, at, &offsets);
             let (end, step_s) = (offsets.ends.iter().sum(), seconds(previous, at));
-            Ok(Sample { at, lag: self.lag()?, backlog: self.backlog(at), end, follows_commit, step_s })
+            Ok(Sample {
+                at,
+                lag: self.lag()?,
+                backlog: self.backlog(at),
+                end,
+                follows_commit,
+                step_s,
+            })
         });
         self.samples.push((at, sample));
     }
@@ -119,8 +130,10 @@ impl History {
                     (shortest_gap.min(gap), longest_wait.max(Some(wait)));
             }
             (partition.committed, partition.end) = (offsets.committed[slot], offsets.ends[slot]);
-if is_first || partition.committed_at == Some(at) { partition.left = partition.lag_max(); }
-if partition.lag_max() > 0 {
+            if is_first || partition.committed_at == Some(at) {
+                partition.left = partition.lag_max();
+            }
+            if partition.lag_max() > 0 {
                 partition.pending_since.get_or_insert(at);
             }
         }
@@ -128,12 +141,16 @@ if partition.lag_max() > 0 {
         longest_wait.is_some()
     }
 
-fn backlog(&self, at: Nanos) -> i64 {
-let recent = self.intervals_ns.rchunks(RECENT_COMMITS).next().and_then(median);
-let period_s = recent.map_or(0.0, commit_period_s);
-let is_overdue = |one: &Partition| one.pending_since.is_some_and(|since| seconds(since, at) > period_s);
-self.partitions.iter().map(|one| if is_overdue(one) { one.lag_max() } else { one.left }).sum()
-}
+    fn backlog(&self, at: Nanos) -> i64 {
+        let recent = self.intervals_ns.rchunks(RECENT_COMMITS).next().and_then(median);
+        let period_s = recent.map_or(0.0, commit_period_s);
+        let is_overdue =
+            |one: &Partition| one.pending_since.is_some_and(|since| seconds(since, at) > period_s);
+        self.partitions
+            .iter()
+            .map(|one| if is_overdue(one) { one.lag_max() } else { one.left })
+            .sum()
+    }
 
     fn has_commits(&self) -> bool {
         self.partitions.iter().any(|one| one.committed.is_some())
@@ -182,7 +199,7 @@ self.partitions.iter().map(|one| if is_overdue(one) { one.lag_max() } else { one
 
     /// The median commit interval, if the group has committed since the first sample.
     pub(super) fn commit_interval(&self) -> Option<Duration> {
-median(&self.intervals_ns)
+        median(&self.intervals_ns)
     }
 
     fn known(&self) -> impl DoubleEndedIterator<Item = &Sample> {
@@ -293,8 +310,8 @@ fn compare_troughs(
     let uncertain_s = |high: Sample| high.step_s + burst_s + JITTER_S;
     let exceeds = |high: Sample, low: Sample| {
         let allowed_s = uncertain_s(high).max((1.0 - ACHIEVED_MIN) * span_s);
-// Troughs also move when the consumers' commits drift apart or their shares vary.
-(high.lag - low.lag).min(high.backlog) as f64 > rate * allowed_s + JITTER_RECORDS
+        // Troughs also move when the consumers' commits drift apart or their shares vary.
+        (high.lag - low.lag).min(high.backlog) as f64 > rate * allowed_s + JITTER_RECORDS
     };
     if exceeds(late, lowest) {
         Ok((LagTrend::Growing, lowest, late))
@@ -361,13 +378,15 @@ mod tests {
         }
     }
 
-#[test]
-fn consumers_whose_commits_drift_apart_keep_up() {
-for phase in [0.0, 0.3, 0.6] {
-let found = watch(30.0, 0.0, |slot, at_s| Some(500.0 * last_commit_s(at_s, [5.0, 5.4][slot], phase)));
-assert_eq!(found.trend, LagTrend::Stable, "{phase}: {found}");
-}
-}
+    #[test]
+    fn consumers_whose_commits_drift_apart_keep_up() {
+        for phase in [0.0, 0.3, 0.6] {
+            let found = watch(30.0, 0.0, |slot, at_s| {
+                Some(500.0 * last_commit_s(at_s, [5.0, 5.4][slot], phase))
+            });
+            assert_eq!(found.trend, LagTrend::Stable, "{phase}: {found}");
+        }
+    }
 
     #[test]
     fn group_or_partition_without_commits_has_an_unknown_lag() {
