@@ -330,7 +330,7 @@ impl Consumer {
         let (mut beat_at, mut commit_at) = (clock::now() + beat_every, clock::now() + commit_every);
         let wait_ms = u64::try_from(self.args.fetch_max_wait_ms).unwrap_or(0);
         let timeout = Duration::from_millis(self.args.request_timeout_ms.saturating_add(wait_ms));
-        let mut valid = true;
+        let (mut valid, mut stopped) = (true, None);
         while valid && !over() {
             let fetchers = self.start_fetchers(leaders, &assigned, outcome);
             while !over() && !fetchers.has_moved() && !fetchers.has_timed_out(timeout) {
@@ -368,10 +368,14 @@ impl Consumer {
                 outcome.borrow_mut().count("fetch REQUEST_TIMED_OUT".to_owned());
                 leaders.refresh().await;
             }
+            stopped = Some(fetchers);
         }
         self.progress.members_ready.fetch_sub(u64::from(is_ready), Relaxed);
         self.end_assignment(outcome);
         self.commit(member, &assigned, outcome).await;
+        if let Some(fetchers) = stopped.filter(|_| over()) {
+            fetchers.until_sessions_are_closed().await;
+        }
         Ok(())
     }
 

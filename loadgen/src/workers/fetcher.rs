@@ -1,11 +1,12 @@
 //! A consumer's fetch loops, one for each leader of its assigned partitions.
 //!
-//! They follow Kafka's clients: the partition order rotates (KIP-74), throttle times are honoured
+//! They follow Kafka's clients: each has a fetch session (KIP-227), throttle times are honoured
 //! (KIP-219), and a partition with an error backs off alone while its leader is refreshed or its
 //! offset is reset.
 
 use crate::options::args::{Isolation, OffsetReset};
 use crate::workers::consumer::{Consumer, ConsumerOutcome};
+use crate::workers::fetch_session::{FetchSession, Partitions};
 use crate::workers::leaders::KnownLeaders;
 use crate::workers::reader;
 use crate::workers::throttle::FETCH_WAITS_FROM;
@@ -20,11 +21,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use wire::ApiKey;
-use wire::fetch::{self, FetchLimits, FetchPosition, Fetched};
+use wire::fetch::{self, FINAL_EPOCH, FetchLimits, FetchPosition, Fetched};
 use wire::header::read_response_header;
+use wire::{ApiKey, WireError};
 
 const BACKOFF: Duration = Duration::from_millis(100);
+/// The time limit for closing a fetch session. The broker eventually evicts one that stays open.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a paused consumer checks whether it may continue.
 const PAUSE_POLL: Duration = Duration::from_millis(5);
 /// After a response of this size, the next fetch is sent before the records are verified.
@@ -38,6 +41,8 @@ const POLLS_MAX: u64 = 100;
 pub(super) struct Fetchers {
     is_stopped: Cell<bool>,
     running: Cell<usize>,
+    /// The number of fetch loops that have yet to close their sessions.
+    sessions: Cell<usize>,
     /// A request failed in a way that suggests a new leader.
     is_stale: Cell<bool>,
     /// An assigned partition has a new leader.
@@ -71,21 +76,22 @@ impl Fetchers {
         self.waiting_since.iter().filter_map(Cell::get).any(|since| now >= since + timeout)
     }
 
-    /// Cancels all tasks, which closes their connections.
+    /// Cancels all tasks, which then close their fetch sessions and connections.
     pub(super) async fn stop(&self) {
         self.is_stopped.set(true);
         self.changed.notify();
         self.changed.until(|| (self.running.get() == 0).then_some(())).await;
     }
 
-    fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
-        self.running.set(self.running.get() + 1);
-        let all = Rc::clone(self);
-        runtime::spawn(async move {
-            race(all.changed.until(|| all.is_stopped.get().then_some(())), task).await;
-            all.running.set(all.running.get() - 1);
-            all.changed.notify();
-        });
+    pub(super) async fn until_sessions_are_closed(&self) {
+        self.changed.until(|| (self.sessions.get() == 0).then_some(())).await;
+    }
+
+    /// Runs one of the `running` tasks until it ends or is cancelled.
+    async fn run(&self, task: impl Future<Output = ()>) {
+        race(self.changed.until(|| self.is_stopped.get().then_some(())), task).await;
+        self.running.set(self.running.get() - 1);
+        self.changed.notify();
     }
 
     fn request_refresh(&self) {
@@ -105,32 +111,6 @@ impl Fetchers {
     }
 }
 
-/// The partitions that one leader serves to one consumer.
-#[derive(Clone)]
-struct Partitions {
-    /// Pairs of a partition's index in the run and its fetch position, sorted by that index.
-    positions: Vec<(usize, i64)>,
-    /// For each partition in `positions`, the time at which its backoff ends.
-    backoff_until: Vec<Nanos>,
-    /// The index in `positions` of the partition that comes first in the next Fetch request: the
-    /// one after the last that returned data.
-    first: usize,
-}
-
-impl Partitions {
-    fn new(mut positions: Vec<(usize, i64)>) -> Self {
-        positions.sort_unstable();
-        Self { backoff_until: vec![Nanos(0); positions.len()], positions, first: 0 }
-    }
-
-    /// The partitions and offsets for a Fetch request at `now`, in request order. Partitions in
-    /// backoff are omitted.
-    fn to_fetch(&self, now: Nanos) -> impl Iterator<Item = (usize, i64)> + Clone {
-        let order = (self.first..self.positions.len()).chain(0..self.first);
-        order.filter(move |at| self.backoff_until[*at] <= now).map(|at| self.positions[at])
-    }
-}
-
 /// The parts of a response that are not records.
 struct Received {
     throttle_time_ms: i32,
@@ -146,6 +126,7 @@ struct Received {
 struct Fetcher {
     leader: String,
     partitions: Partitions,
+    session: FetchSession,
     connection: Option<Connection>,
     /// The version of a request that was sent ahead, and whose response is still to be received.
     prefetched: Option<i16>,
@@ -170,10 +151,13 @@ impl Consumer {
         }
         let waiting_since = vec![Cell::new(None); by_leader.len()];
         let fetchers = Rc::new(Fetchers { waiting_since, ..Fetchers::default() });
+        fetchers.running.set(by_leader.len() + 1);
+        fetchers.sessions.set(by_leader.len());
         for (number, (leader, positions)) in by_leader.into_iter().enumerate() {
-            let fetcher = Fetcher {
+            let mut fetcher = Fetcher {
                 leader,
                 partitions: Partitions::new(positions),
+                session: FetchSession::default(),
                 connection: None,
                 prefetched: None,
                 throttled_until: Nanos(0),
@@ -181,11 +165,34 @@ impl Consumer {
                 scratch: Vec::new(),
             };
             let (me, outcome, all) = (Rc::clone(self), Rc::clone(outcome), Rc::clone(&fetchers));
-            fetchers.spawn(async move { me.fetch_loop(fetcher, number, &outcome, &all).await });
+            runtime::spawn(async move {
+                all.run(me.fetch_loop(&mut fetcher, number, &outcome, &all)).await;
+                timer::within(CLOSE_TIMEOUT, me.close_session(fetcher)).await;
+                all.sessions.set(all.sessions.get() - 1);
+                all.changed.notify();
+            });
         }
         let (all, leaders, slots) = (Rc::clone(&fetchers), Rc::clone(leaders), assigned.to_vec());
-        fetchers.spawn(async move { all.watch_leaders(&leaders, &slots).await });
+        runtime::spawn(async move { all.run(all.watch_leaders(&leaders, &slots)).await });
         fetchers
+    }
+
+    /// Closes a fetch session, which would otherwise take one of the broker's few session slots
+    /// from later assignments and runs.
+    ///
+    /// Weir finds a session only through the shard of its connection, whereas Kafka reads nothing
+    /// from a connection while a fetch waits on it. The request therefore goes to both the
+    /// session's connection and a new one.
+    async fn close_session(&self, fetcher: Fetcher) -> Result<(), String> {
+        let Fetcher { leader, session, connection, mut request, .. } = fetcher;
+        let Some(mut old) = connection.filter(|_| session.id != 0) else { return Ok(()) };
+        let settings = (FetchLimits { max_wait_ms: 0, ..self.limits() }, "");
+        let last = (session.id, FINAL_EPOCH);
+        reader::send(&mut old, &mut request, settings, last, std::iter::empty()).await?;
+        let mut new = Connection::open(&leader, &self.args.client()).await?;
+        reader::send(&mut new, &mut request, settings, last, std::iter::empty()).await?;
+        new.receive().await?;
+        Ok(())
     }
 
     /// The topic, partition and offset with which a Fetch request names a position. `slot` is the
@@ -207,7 +214,7 @@ impl Consumer {
 
     async fn fetch_loop(
         &self,
-        mut fetcher: Fetcher,
+        fetcher: &mut Fetcher,
         number: usize,
         outcome: &RefCell<ConsumerOutcome>,
         all: &Fetchers,
@@ -219,13 +226,13 @@ impl Consumer {
                 timer::sleep_until(ready_at).await;
             }
             let now = now.max(ready_at);
-            let is_backing_off = fetcher.partitions.to_fetch(now).next().is_none();
+            let is_backing_off = fetcher.partitions.are_all_in_backoff(now);
             if is_backing_off || self.progress.consumers_are_held() {
                 timer::sleep(PAUSE_POLL).await;
                 continue;
             }
             all.waiting_since[number].set(Some(now));
-            let fetched = self.fetch_once(&mut fetcher, now, outcome, all).await;
+            let fetched = self.fetch_once(fetcher, now, outcome, all).await;
             all.waiting_since[number].set(None);
             match fetched {
                 Ok(records @ 1..) if self.args.commits_every_poll() => {
@@ -234,6 +241,7 @@ impl Consumer {
                 Ok(_) => {}
                 Err(why) => {
                     (fetcher.connection, fetcher.prefetched) = (None, None);
+                    fetcher.session.restart();
                     outcome.borrow_mut().count(why);
                     all.request_refresh();
                     timer::sleep(BACKOFF).await;
@@ -266,27 +274,36 @@ impl Consumer {
         fetcher: &mut Fetcher,
         now: Nanos,
     ) -> Result<(i16, SharedBytes), String> {
-        let Fetcher { leader, partitions, connection, prefetched, request, .. } = fetcher;
+        let Fetcher { leader, partitions, session, connection, prefetched, request, .. } = fetcher;
         if prefetched.is_none() && connection.as_ref().is_none_or(Connection::is_due_for_renewal) {
             let opened = Connection::open(leader, &self.args.client()).await?;
             connection.insert(opened).reuse_large_buffers();
         }
         let connection = connection.as_mut().expect("opened above");
         let settings = (self.limits(), self.args.rack_of(self.number).unwrap_or_default());
-        let mut send = async |connection: &mut Connection, partitions: &Partitions| {
-            let requested = partitions.to_fetch(now).map(|position| self.ask_for(position));
-            reader::send(connection, request, settings, requested).await
+        let mut send = async |to: &mut _, session: &mut FetchSession, partitions: &mut _| {
+            let id_and_epoch = (session.id, session.epoch);
+            let listed = session.next_request(partitions, now);
+            let requested = listed.iter().map(|position| self.ask_for(*position));
+            reader::send(to, request, settings, id_and_epoch, requested).await
         };
-        let version = match prefetched.take() {
-            Some(version) => version,
-            None => send(connection, partitions).await?,
+        let (version, frame) = loop {
+            let version = match prefetched.take() {
+                Some(version) => version,
+                None => send(connection, session, partitions).await?,
+            };
+            let frame = connection.receive().await?;
+            let (error, id) = reader::session_of(&frame, version).map_err(malformed)?;
+            if !session.on_response(error, id) {
+                break (version, frame);
+            }
         };
-        let frame = connection.receive().await?;
         let is_due = frame.len() >= PREFETCH_BYTES_MIN
             && self.args.record_delay_ns() == 0
             && !connection.is_due_for_renewal();
-        if is_due && let Some(next) = self.positions_after(&frame, version, partitions) {
-            *prefetched = Some(send(connection, &next).await?);
+        if is_due && let Some(mut next) = self.positions_after(&frame, version, partitions) {
+            *prefetched = Some(send(connection, session, &mut next).await?);
+            partitions.changed = next.changed;
         }
         Ok((version, frame))
     }
@@ -305,6 +322,7 @@ impl Consumer {
             is_plain &= part.error == ErrorCode::None && part.preferred_replica.is_none();
             let Some(at) = self.index_of(&part, before) else { return };
             let mut rest = part.records;
+            after.changed.push(at);
             while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
                 let position = &mut after.positions[at].1;
                 (rest, after.first) = (tail, at + 1);
@@ -349,6 +367,7 @@ impl Consumer {
             let unknown = || format!("fetch: the preferred read replica {id} is unknown");
             let address = self.layout.racks.address_of(id).ok_or_else(unknown)?;
             all.redirects.borrow_mut().push((partitions.positions[at].0, address.to_owned()));
+            fetcher.session.restart();
             partitions.backoff_until[at] = clock::now() + BACKOFF;
             all.has_moved.set(true);
         }
@@ -366,6 +385,7 @@ impl Consumer {
                 continue;
             }
             outcome.borrow_mut().count(format!("fetch {}", error.name()));
+            fetcher.session.restart();
             partitions.backoff_until[at] = clock::now() + BACKOFF;
             all.request_refresh();
         }
@@ -421,13 +441,13 @@ impl Consumer {
         outcome: &mut ConsumerOutcome,
     ) -> Result<Received, String> {
         outcome.fetches += 1;
-        let malformed = |error| format!("malformed fetch response: {error}");
         let (_, body) = read_response_header(frame, ApiKey::Fetch, version).map_err(malformed)?;
         let throttle_time_ms = fetch::throttle_time_ms(body).map_err(malformed)?;
         let (mut taker, mut errors) = (self.record_processor(scratch), Vec::new());
         let (mut redirects, mut records) = (Vec::new(), 0);
         let top = fetch::read_response(body, version, |part| {
             let Some(at) = self.index_of(&part, partitions) else { return };
+            partitions.changed.push(at);
             redirects.extend(part.preferred_replica.map(|id| (at, id)));
             if part.error != ErrorCode::None {
                 errors.push((at, part.error));
@@ -456,6 +476,10 @@ impl Consumer {
     }
 }
 
+fn malformed(error: WireError) -> String {
+    format!("malformed fetch response: {error}")
+}
+
 /// Where a consumer continues whose position is outside of the log from `start` to `end`. After a
 /// truncation it continues at the log end, whatever the policy, so that it does not read everything
 /// again (KIP-320).
@@ -476,18 +500,5 @@ mod tests {
         let reset = |policy| [5, 10, 20, 25].map(|at| reset_offset(at, (10, 20), policy));
         assert_eq!(reset(OffsetReset::Earliest), [Some(10), None, None, Some(20)]);
         assert_eq!(reset(OffsetReset::Latest), [Some(20), None, None, Some(20)]);
-    }
-
-    #[test]
-    fn a_request_starts_after_the_last_partition_with_data_and_omits_those_that_back_off() {
-        let mut partitions = Partitions::new(vec![(7, 0), (2, 0), (5, 0), (9, 0)]);
-        let slots = |partitions: &Partitions, now| -> Vec<usize> {
-            partitions.to_fetch(Nanos(now)).map(|(slot, _)| slot).collect()
-        };
-        partitions.first = 2;
-        partitions.backoff_until[0] = Nanos(10);
-        assert_eq!(slots(&partitions, 9), [7, 9, 5]);
-        partitions.first = 4;
-        assert_eq!(slots(&partitions, 10), [2, 5, 7, 9]);
     }
 }

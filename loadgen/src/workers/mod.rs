@@ -12,6 +12,7 @@ pub(crate) mod consumer;
 mod consumer_protocol;
 mod contents;
 pub(crate) mod events;
+mod fetch_session;
 mod fetcher;
 pub(crate) mod in_flight;
 pub(crate) mod layout;

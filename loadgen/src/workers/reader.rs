@@ -3,12 +3,16 @@
 use client::Connection;
 use model::{ErrorCode, RecordBatch, TopicRef};
 use runtime::buffer::SharedBytes;
-use wire::ApiKey;
-use wire::fetch::{self, FetchLimits, FetchPosition};
+use wire::fetch::{self, FINAL_EPOCH, FetchLimits, FetchPosition};
 use wire::header::{finish_frame, read_response_header};
+use wire::{ApiKey, WireError};
 
 /// The highest Fetch version that identifies topics by name, as loadgen does.
 const FETCH_VERSION_MAX: i16 = 12;
+/// The first Fetch version with sessions.
+const SESSIONS_FROM: i16 = 7;
+/// The position of the session ID and epoch in the body of a request up to `FETCH_VERSION_MAX`.
+const SESSION_POSITION: usize = 17;
 /// The fetch limits for reading existing records as fast as possible.
 pub(crate) const BULK_LIMITS: FetchLimits = FetchLimits {
     max_wait_ms: 500,
@@ -29,24 +33,40 @@ pub(crate) async fn fetch_once<'t>(
     limits: FetchLimits,
     partitions: impl Iterator<Item = (TopicRef<'t>, FetchPosition)> + Clone,
 ) -> Result<(i16, SharedBytes), String> {
-    let version = send(connection, out, (limits, ""), partitions).await?;
+    let version = send(connection, out, (limits, ""), (0, FINAL_EPOCH), partitions).await?;
     Ok((version, connection.receive().await?))
 }
 
-/// Sends a fetch request of a consumer in this rack, and returns its version.
+/// Sends a fetch request of a consumer in this rack and fetch session, and returns its version.
 pub(super) async fn send<'t>(
     connection: &mut Connection,
     out: &mut Vec<u8>,
     (limits, rack): (FetchLimits, &str),
+    (session_id, session_epoch): (i32, i32),
     partitions: impl Iterator<Item = (TopicRef<'t>, FetchPosition)> + Clone,
 ) -> Result<i16, String> {
     let version = connection.version(ApiKey::Fetch, FETCH_VERSION_MAX)?;
     out.clear();
     connection.begin(out, ApiKey::Fetch, version);
+    let session = out.len() + SESSION_POSITION;
     fetch::put_rack_request(out, version, limits, rack, partitions);
+    if version >= SESSIONS_FROM {
+        out[session..][..4].copy_from_slice(&session_id.to_be_bytes());
+        out[session + 4..][..4].copy_from_slice(&session_epoch.to_be_bytes());
+    }
     finish_frame(out, 0, 0);
     let sent = connection.socket.send(&mut vec![SharedBytes::copy_of(out)]).await;
     sent.map(|()| version).map_err(|error| error.to_string())
+}
+
+/// The top-level error and the session ID of a Fetch response.
+pub(super) fn session_of(frame: &[u8], version: i16) -> Result<(ErrorCode, i32), WireError> {
+    if version < SESSIONS_FROM {
+        return Ok((ErrorCode::None, 0));
+    }
+    let (_, mut body) = read_response_header(frame, ApiKey::Fetch, version)?;
+    let _throttle_time_ms = body.i32()?;
+    Ok((ErrorCode::from_code(body.i16()?), body.i32()?))
 }
 
 /// Visits the batches of a partition that contain the offsets `from..to`.
