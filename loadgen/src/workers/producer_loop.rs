@@ -78,7 +78,7 @@ async fn init_producer(sender: &BatchSender, sequences_from: Vec<u64>) {
 
 /// Returns an error shortly after the run is stopped, so that a producer does not wait for an
 /// unreachable coordinator.
-async fn stopped(progress: &Progress) -> Result<(), String> {
+async fn stopped<T>(progress: &Progress) -> Result<T, String> {
     while !progress.stopping() {
         timer::sleep(POLL_INTERVAL).await;
     }
@@ -99,6 +99,10 @@ async fn end_transaction(sender: &Rc<BatchSender>, accumulator: &mut Accumulator
     let requested_at = clock::now();
     let ended = race(transactions.end(is_committed), stopped(&sender.producer.progress)).await;
     let is_known = ended.is_ok();
+    if let Ok(Some(producer)) = ended {
+        let sequences_from = sender.next_sequences();
+        *sender.identity.borrow_mut() = Some(ProducerIdentity { producer, sequences_from });
+    }
     if (!is_known || !is_whole) && !sender.producer.progress.stopping() {
         // Start a new epoch, because failed batches leave a gap in the sequence numbers.
         init_producer(sender, sender.next_sequences()).await;

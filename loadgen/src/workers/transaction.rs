@@ -1,5 +1,8 @@
-//! A producer's transactions (KIP-98). A partition is added to the transaction before its first
-//! batch, and all partitions commit or abort together.
+//! A producer's transactions (KIP-98), whose partitions commit or abort together.
+//!
+//! If the cluster has finalized `transaction.version` 2 (KIP-890), a leader adds its partition to
+//! the transaction, and each transaction has a new producer epoch. Otherwise the producer adds a
+//! partition before its first batch, and keeps its epoch.
 
 use crate::options::args::Args;
 use crate::workers::layout::Layout;
@@ -13,9 +16,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
+use wire::ApiKey;
 use wire::messages::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic, EndTxnRequest,
-    EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse, Message,
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
+    ApiVersionsRequest, ApiVersionsResponse, EndTxnRequest, EndTxnResponse, InitProducerIdRequest,
+    InitProducerIdResponse, Message,
 };
 
 /// The API versions before KIP-890, in which the client adds partitions explicitly and keeps its
@@ -23,6 +28,11 @@ use wire::messages::{
 const INIT_VERSION_MAX: i16 = 4;
 const ADD_VERSION_MAX: i16 = 3;
 const END_VERSION_MAX: i16 = 4;
+/// The API versions with which a client selects transaction version 2.
+pub(super) const PRODUCE_VERSION_V2: i16 = 12;
+const END_VERSION_V2: i16 = 5;
+/// The first ApiVersions version that reports the finalized features.
+const FEATURES_VERSION: i16 = 3;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The backoff while the coordinator completes the previous transaction or is being looked up.
 const RETRY: Duration = Duration::from_millis(20);
@@ -43,6 +53,11 @@ pub(super) struct Transactions {
     abort_share: f64,
     random: RefCell<Random>,
     producer: Cell<model::Producer>,
+    /// Whether the producer uses transaction version 2.
+    is_v2: Cell<bool>,
+    /// Whether a leader has refused a batch of this transaction, because the previous one was
+    /// still completing.
+    overlaps_previous: Cell<bool>,
     /// The connection to the transaction coordinator. `None` while a request uses it, or if the
     /// coordinator is unknown.
     coordinator: RefCell<Option<Connection>>,
@@ -70,6 +85,8 @@ impl Transactions {
             abort_share: args.abort_share,
             random: RefCell::new(Random::new(seed ^ (number as u64 + 7).wrapping_mul(0x9e37_79b9))),
             producer: Cell::new(model::Producer { id: model::ProducerId(-1), epoch: -1 }),
+            is_v2: Cell::new(false),
+            overlaps_previous: Cell::new(false),
             coordinator: RefCell::default(),
             turns: Rc::default(),
             joined: RefCell::default(),
@@ -85,9 +102,24 @@ impl Transactions {
         self.ends_at.get()
     }
 
+    pub(super) fn is_v2(&self) -> bool {
+        self.is_v2.get()
+    }
+
+    /// Whether a Produce error only means that the batch, or an earlier one of its partition, must
+    /// wait for the markers of the previous transaction.
+    pub(super) fn must_wait_after(&self, error: ErrorCode) -> bool {
+        if error == ErrorCode::ConcurrentTransactions {
+            self.overlaps_previous.set(true);
+            return true;
+        }
+        error == ErrorCode::OutOfOrderSequenceNumber && self.overlaps_previous.get()
+    }
+
     /// Starts the next transaction, whose duration counts from now.
     fn renew(&self) {
         self.joined.borrow_mut().clear();
+        self.overlaps_previous.set(false);
         self.ends_at.set(clock::now() + self.every);
     }
 
@@ -98,6 +130,13 @@ impl Transactions {
 
     /// Requests a new producer epoch, which aborts any open transaction of this transactional ID.
     pub(super) async fn begin(&self) -> Result<model::Producer, String> {
+        let request = ApiVersionsRequest {
+            client_software_name: "loadgen".to_owned(),
+            client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..Default::default()
+        };
+        let error = |response: &ApiVersionsResponse| response.error_code;
+        self.is_v2.set(supports_v2(&self.ask(&request, FEATURES_VERSION, error).await?));
         let request = InitProducerIdRequest {
             transactional_id: Some(self.id.clone()),
             transaction_timeout_ms: self.timeout_ms,
@@ -119,7 +158,8 @@ impl Transactions {
     pub(super) async fn join(&self, layout: &Layout, slots: &[usize]) -> Result<bool, String> {
         let is_new = |slot: &&usize| !self.joined.borrow().contains(slot);
         let new: BTreeSet<usize> = slots.iter().filter(is_new).copied().collect();
-        if new.is_empty() {
+        if new.is_empty() || self.is_v2() {
+            self.joined.borrow_mut().extend(new);
             return Ok(true);
         }
         let mut by_topic: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
@@ -148,8 +188,9 @@ impl Transactions {
         Ok(false)
     }
 
-    /// Commits or aborts the transaction, and starts the next one.
-    pub(super) async fn end(&self, committed: bool) -> Result<(), String> {
+    /// Commits or aborts the transaction, and starts the next one. Returns the new producer ID and
+    /// epoch if they have changed, which restarts the sequence numbers.
+    pub(super) async fn end(&self, committed: bool) -> Result<Option<model::Producer>, String> {
         let producer = self.producer.get();
         let request = EndTxnRequest {
             transactional_id: self.id.clone(),
@@ -159,10 +200,15 @@ impl Transactions {
         };
         if !self.joined.borrow().is_empty() {
             let error = |response: &EndTxnResponse| response.error_code;
-            self.ask(&request, END_VERSION_MAX, error).await?;
+            let version = if self.is_v2() { END_VERSION_V2 } else { END_VERSION_MAX };
+            let response = self.ask(&request, version, error).await?;
+            if response.producer_id >= 0 {
+                let id = model::ProducerId(response.producer_id);
+                self.producer.set(model::Producer { id, epoch: response.producer_epoch });
+            }
         }
         self.renew();
-        Ok(())
+        Ok(Some(self.producer.get()).filter(|next| *next != producer))
     }
 
     /// Sends a request to the coordinator, and retries until it succeeds, fails with a
@@ -222,4 +268,15 @@ impl Transactions {
         *self.coordinator.borrow_mut() = Some(connection);
         Ok(response)
     }
+}
+
+/// Whether a broker offers transaction version 2. A proxy may pass the feature on although it
+/// limits the API versions.
+fn supports_v2(broker: &ApiVersionsResponse) -> bool {
+    let supports = |key: ApiKey, version| {
+        broker.api_keys.iter().any(|api| api.api_key == key as i16 && api.max_version >= version)
+    };
+    broker.features.iter().any(|one| one.name == "transaction.version" && one.level >= 2)
+        && supports(ApiKey::Produce, PRODUCE_VERSION_V2)
+        && supports(ApiKey::EndTxn, END_VERSION_V2)
 }

@@ -27,14 +27,23 @@ impl BatchSender {
     /// Queues a batch for a retry, or fails it if its delivery timeout has passed or the run is
     /// stopping. `unsure` means that the broker may have stored this attempt.
     pub(super) fn retry_or_fail(&self, batch: SealedBatch, why: &str, unsure: bool) {
-        let limit = Duration::from_millis(self.producer.args.delivery_timeout_ms);
-        if clock::now() >= batch.opened + limit || self.producer.progress.stopping() {
+        if !self.may_retry(&batch) {
             self.fail(batch, why);
             return;
         }
+        self.outcome.borrow_mut().count(format!("{RETRIED}{why}"), batch.planned.len() as u64);
+        self.retry(batch, unsure);
+    }
+
+    fn may_retry(&self, batch: &SealedBatch) -> bool {
+        let limit = Duration::from_millis(self.producer.args.delivery_timeout_ms);
+        clock::now() < batch.opened + limit && !self.producer.progress.stopping()
+    }
+
+    /// Queues a batch for a retry without counting an error.
+    fn retry(&self, batch: SealedBatch, unsure: bool) {
         {
             let mut outcome = self.outcome.borrow_mut();
-            outcome.count(format!("{RETRIED}{why}"), batch.planned.len() as u64);
             outcome.retries += 1;
             outcome.sequences[batch.slot].retries += 1;
             if unsure {
@@ -98,6 +107,29 @@ impl BatchSender {
         self.spare.borrow_mut().push((batch.bytes, batch.planned));
     }
 
+    /// Retries or fails a refused batch. Returns whether its partition may have a new leader.
+    fn on_error(&self, lane: &Lane, batch: SealedBatch, topic: &str, error: ErrorCode) -> bool {
+        if self.transactions.as_ref().is_some_and(|all| all.must_wait_after(error))
+            && self.may_retry(&batch)
+        {
+            self.retry(batch, false);
+        } else if error == ErrorCode::OutOfOrderSequenceNumber && self.identity.borrow().is_some() {
+            // An earlier batch of this partition is being retried, so retry this one too.
+            self.retry_or_fail(batch, &error.name(), false);
+        } else if error.is_retriable() {
+            self.retry_or_fail(batch, &error.name(), MAY_BE_STORED.contains(&error));
+            return true;
+        } else {
+            let link = lane.link.borrow();
+            let why = |link: &Link| {
+                link.connection.refusal("Write", &format!("topic {topic}"), error).into()
+            };
+            self.producer.progress.refuse(|| link.as_ref().map_or_else(|| error.name(), why));
+            self.fail(batch, &error.name());
+        }
+        false
+    }
+
     pub(super) fn on_response(
         self: &Rc<Self>,
         lane: &Lane,
@@ -142,21 +174,8 @@ impl BatchSender {
             let Some(batch) = at.and_then(|at| batches.remove(at)) else { return };
             if error == ErrorCode::None {
                 self.acknowledge(batch, offset, request.sent_at, now);
-            } else if error == ErrorCode::OutOfOrderSequenceNumber
-                && self.identity.borrow().is_some()
-            {
-                // An earlier batch of this partition is being retried, so retry this one too.
-                self.retry_or_fail(batch, &error.name(), false);
-            } else if error.is_retriable() {
-                moved = true;
-                self.retry_or_fail(batch, &error.name(), MAY_BE_STORED.contains(&error));
             } else {
-                let link = lane.link.borrow();
-                let why = |link: &Link| {
-                    link.connection.refusal("Write", &format!("topic {topic}"), error).into()
-                };
-                self.producer.progress.refuse(|| link.as_ref().map_or_else(|| error.name(), why));
-                self.fail(batch, &error.name());
+                moved |= self.on_error(lane, batch, topic, error);
             }
         });
         for forgotten in batches {

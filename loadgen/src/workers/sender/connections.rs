@@ -5,7 +5,7 @@ use super::{
 };
 use crate::workers::batches::SealedBatch;
 use crate::workers::events::Step;
-use crate::workers::transaction::Transactions;
+use crate::workers::transaction::{PRODUCE_VERSION_V2, Transactions};
 use client::{Connection, Stream, receive_frame};
 use model::TopicRef;
 use runtime::buffer::{ChunkWriter, SharedBytes};
@@ -63,7 +63,7 @@ impl BatchSender {
 
     pub(super) async fn connect(self: &Rc<Self>, lane: &Rc<Lane>) -> Result<(), String> {
         let mut connection = Connection::open(&lane.address, &self.producer.args.client()).await?;
-        let version = connection.version(ApiKey::Produce, 11)?;
+        let version = connection.version(ApiKey::Produce, PRODUCE_VERSION_V2 - 1)?;
         let (socket, mut buffer, mut pool) = connection.take_receiver();
         let mine = Rc::as_ptr(&socket);
         *lane.link.borrow_mut() = Some(Link { connection, version });
@@ -281,7 +281,10 @@ impl BatchSender {
         let (mut link, mut out) = (lane.link.borrow_mut(), self.scratch.borrow_mut());
         let link = link.as_mut().expect("the caller checked the connection");
         out.clear();
-        link.connection.begin(&mut out, ApiKey::Produce, link.version);
+        // The version that selects KIP-890 has the same encoding as its predecessor.
+        let is_v2 = self.transactions.as_ref().is_some_and(Transactions::is_v2);
+        let version = if is_v2 { PRODUCE_VERSION_V2 } else { link.version };
+        link.connection.begin(&mut out, ApiKey::Produce, version);
         let parts = batches.iter().map(|batch| {
             let (topic, partition) = layout.place(batch.slot);
             (TopicRef::Name(topic), partition, &batch.bytes[..])
@@ -290,7 +293,7 @@ impl BatchSender {
         let fields = (transactional_id, args.acks.code(), args.request_timeout_ms as i32);
         let mut positions = self.batch_positions.borrow_mut();
         positions.clear();
-        produce::put_request_around(&mut out, link.version, fields, parts, |out, _| {
+        produce::put_request_around(&mut out, version, fields, parts, |out, _| {
             positions.push(out.len());
         });
         let batch_bytes = batches.iter().map(|batch| batch.bytes.len()).sum();
