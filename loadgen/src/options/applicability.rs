@@ -116,6 +116,7 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("abort-share", Run, &[]),
     ("linger-ms", Run, &[]),
     ("batch-size", Run, &[]),
+    ("batch-sizing", Run, &[]),
     ("compression-type", Run, &[]),
     ("partitioner", Run, &[]),
     ("rack-aware-partitioner", Run, &[]),

@@ -253,6 +253,16 @@ pub(crate) struct Args {
     /// Batch size in bytes at which a batch is sent
     #[arg(long, default_value_t = 16_384, value_parser = clap::value_parser!(u32).range(1..=16_777_216), help_heading = "Producers")]
     pub(crate) batch_size: u32,
+    /// Size that counts towards --batch-size: uncompressed, as in librdkafka, or compressed, which
+    /// is estimated as in the Java client
+    #[arg(
+        long,
+        value_enum,
+        default_value = "uncompressed",
+        value_name = "SIZE",
+        help_heading = "Producers"
+    )]
+    pub(crate) batch_sizing: BatchSizing,
     /// Compression codec: none, gzip, snappy, lz4 or zstd
     #[arg(long, default_value = "none", value_parser = parse_codec, help_heading = "Producers")]
     #[serde(serialize_with = "codec_name")]
@@ -479,6 +489,13 @@ impl Acks {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
+pub(crate) enum BatchSizing {
+    Uncompressed,
+    Compressed,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum Partitioner {
     RoundRobin,
     Sticky,
@@ -586,6 +603,11 @@ impl Args {
         let is_possible =
             self.acks == Acks::All && self.max_in_flight <= 5 && self.delivery_timeout_ms > 0;
         self.enable_idempotence || self.is_transactional() || self.prefer_idempotence && is_possible
+    }
+
+    /// Whether a batch is full when its estimated compressed size reaches `--batch-size`.
+    pub(crate) fn fills_by_compressed_size(&self) -> bool {
+        self.batch_sizing == BatchSizing::Compressed && self.compression_type != Compression::None
     }
 
     /// Whether records have keys.

@@ -8,10 +8,11 @@ use serde_json::Value;
 use std::path::Path;
 
 /// The run options that describe the producers of a plan.
-pub(crate) const CLIENT_OPTIONS: [&str; 11] = [
+pub(crate) const CLIENT_OPTIONS: [&str; 12] = [
     "acks",
     "linger-ms",
     "batch-size",
+    "batch-sizing",
     "compression-type",
     "compressibility",
     "payload",

@@ -88,6 +88,8 @@ pub(crate) fn load_line(result: &RunResult) -> String {
         option("batch-size"),
         match option("compression-type").as_str() {
             "none" => "uncompressed".to_owned(),
+            codec if option("batch-sizing") == "compressed" =>
+                format!("{codec} (batch size after compression)"),
             codec => codec.to_owned(),
         },
         match client_counts(result).map(|clients| clients as f64) {

@@ -132,6 +132,7 @@ impl Ready {
         let cluster = cluster::identify(&mut connection, target, &views).await;
         let mut layout = Layout::new(views.clone());
         layout.racks = racks(&mut connection, args, &views, &layout).await?;
+        layout.message_limit = super::topics::message_limit(&mut connection, args, &views).await;
         // With `--agents`, this process connects to the leaders only for their log end offsets.
         if args.agents.is_none() || args.consumer_count() > 0 {
             let can_move = cluster.replication_factor != Some(1);

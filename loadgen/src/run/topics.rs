@@ -5,6 +5,7 @@ use crate::options::applicability;
 use crate::options::args::Args;
 use crate::options::given::is_typed;
 use crate::run::target::Target;
+use crate::workers::batch_sizing::MessageLimit;
 use crate::workers::consumer::group_id;
 use client::{Cluster, Connection, Settings, TopicView, create, delete, describe, open_any};
 use std::collections::BTreeMap;
@@ -108,6 +109,19 @@ async fn replication_factor(connection: &mut Connection, topic: &str) -> Result<
     let response: MetadataResponse = connection.request(&request).await?;
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     Ok(partitions.map(|partition| partition.replica_nodes.len()).min().unwrap_or(0))
+}
+
+/// The size limit of the topics' batches, if the producers need it.
+pub(super) async fn message_limit(
+    connection: &mut Connection,
+    args: &Args,
+    topics: &[TopicView],
+) -> MessageLimit {
+    let mut limit = MessageLimit::default();
+    for view in topics.iter().filter(|_| args.fills_by_compressed_size()) {
+        limit.add_topic(args, &settings_of(connection, &view.name).await);
+    }
+    limit
 }
 
 /// A topic's configuration, which is empty if the broker does not return it.

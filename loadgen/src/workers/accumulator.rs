@@ -42,7 +42,6 @@ fn without_idle_time(wait: Range<Nanos>, idle: &Range<Nanos>) -> Nanos {
 /// Generates the records that are due and collects them into batches.
 pub(super) struct Accumulator {
     partitioner: Partitioner,
-    batch_size: usize,
     /// The most bytes that one record adds to a batch.
     record_bytes_max: usize,
     /// An upper bound of the size of the open batches that can still grow.
@@ -92,7 +91,6 @@ impl Accumulator {
             record_bytes_max,
             open_bytes_max: 0,
             partitioner: args.partitioner(),
-            batch_size: (args.batch_size as usize).max(limits::BATCH_HEADER_BYTES),
             producers: args.producer_count() as u64,
             window: producer.progress.window(),
             schedule: producer.schedule.clone(),
@@ -204,9 +202,8 @@ impl Accumulator {
             self.next_slot(layout.slots());
         }
         let batch = &queues[self.slot].open;
-        let bytes =
-            batch.writer.len() + record_bytes + self.contents.header_bytes() + RECORD_OVERHEAD;
-        if !batch.is_empty() && bytes > self.batch_size {
+        let bytes = record_bytes + self.contents.header_bytes() + RECORD_OVERHEAD;
+        if !batch.is_empty() && bytes > sender.sizer.room(batch.writer.len()) {
             sender.seal(self.slot, &mut queues[self.slot], outcome);
             if self.partitioner == Partitioner::Sticky {
                 self.next_slot(layout.slots());
@@ -271,8 +268,8 @@ impl Accumulator {
     }
 
     /// The earliest time at which a record can find its batch full, if there is a schedule.
-    pub(super) fn next_full_batch(&self) -> Option<Nanos> {
-        let room = self.batch_size.saturating_sub(self.open_bytes_max);
+    pub(super) fn next_full_batch(&self, sender: &BatchSender) -> Option<Nanos> {
+        let room = sender.sizer.room(self.open_bytes_max.max(limits::BATCH_HEADER_BYTES));
         self.schedule.due_after(room / self.record_bytes_max)
     }
 

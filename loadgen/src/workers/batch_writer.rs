@@ -6,7 +6,7 @@
 use crate::load::crc::{DERIVED_BYTES_MIN, KnownPayload, derive_batch_crc};
 use model::limits::{BATCH_HEADER_BYTES, BATCH_LENGTH_PREFIX_BYTES};
 use model::record_batch::CRC_COVERS_FROM;
-use model::{Compression, Producer, crc32c};
+use model::{Compression, Producer, Record, crc32c};
 use std::ops::Deref;
 
 const MAGIC: u8 = 2;
@@ -148,6 +148,18 @@ impl BatchWriter {
         self.max_timestamp = self.max_timestamp.max(timestamp);
         self.count += 1;
         &mut record.0[value]
+    }
+
+    /// Adds a record that this writer has encoded before, in a batch with this base timestamp.
+    pub(super) fn push_again(&mut self, base_timestamp: i64, record: Record<'_>) {
+        let headers = record.headers().map(|header| {
+            let (name, value) = header.ok()?;
+            Some((std::str::from_utf8(name).ok()?, value?))
+        });
+        let headers: Vec<_> = headers.collect::<Option<_>>().expect("`push` wrote the headers");
+        let timestamp = base_timestamp + record.timestamp_delta;
+        let value = self.push(timestamp, record.key, record.value.map(<[u8]>::len), &headers);
+        value.copy_from_slice(record.value.unwrap_or_default());
     }
 
     /// Declares the CRC of the last `bytes` bytes of the latest value.

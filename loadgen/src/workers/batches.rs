@@ -3,6 +3,7 @@
 //! As in Kafka's clients, a partition's newest batch stays open until it is full or is taken into a
 //! request. Batches therefore grow while the producer waits for the broker.
 
+use crate::workers::batch_sizing::BatchSizer;
 use crate::workers::batch_writer::{BatchBytes, BatchWriter};
 use crate::workers::verifier::Span;
 use runtime::clock::Nanos;
@@ -64,12 +65,15 @@ impl PartitionQueue {
         }
     }
 
-    /// The first sequence number and the size of the first batch.
-    pub(super) fn first(&self) -> (u64, usize) {
-        match self.sealed.front() {
-            Some(batch) => (batch.first_sequence, batch.bytes.len()),
-            None => (self.open.first_sequence, self.open.writer.len()),
-        }
+    /// The first sequence number of the first batch.
+    pub(super) fn first_sequence(&self) -> u64 {
+        self.sealed.front().map_or(self.open.first_sequence, |batch| batch.first_sequence)
+    }
+
+    /// The size of the first batch, which is an estimate while that is open.
+    pub(super) fn first_bytes(&self, sizer: &BatchSizer) -> usize {
+        let open = || sizer.estimate(self.open.writer.len());
+        self.sealed.front().map_or_else(open, |batch| batch.bytes.len())
     }
 
     /// Queues the open batch, whose finished `bytes` its writer has returned. `planned` is an empty

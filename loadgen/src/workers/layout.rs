@@ -1,5 +1,6 @@
 //! Numbers all partitions of a run's topics consecutively. Such a number is called a slot.
 
+use crate::workers::batch_sizing::MessageLimit;
 use crate::workers::racks::Racks;
 use client::TopicView;
 use std::collections::BTreeMap;
@@ -21,6 +22,8 @@ pub(crate) struct Layout {
     #[serde(default)]
     numbers: BTreeMap<String, usize>,
     pub(crate) racks: Racks,
+    #[serde(default)]
+    pub(crate) message_limit: MessageLimit,
 }
 
 impl Layout {
@@ -43,7 +46,7 @@ impl Layout {
             leaders: self.leaders[self.first[topic]..self.first[topic + 1]].to_vec(),
         };
         let racks = self.racks.part(self.first[topics.start]..self.first[topics.end]);
-        Self { racks, ..Self::new(topics.map(view).collect()) }
+        Self { racks, message_limit: self.message_limit, ..Self::new(topics.map(view).collect()) }
     }
 
     pub(crate) fn slots(&self) -> usize {

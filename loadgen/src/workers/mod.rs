@@ -5,6 +5,7 @@ pub(crate) mod advertised;
 pub(crate) mod agent;
 mod agent_inputs;
 mod application;
+pub(crate) mod batch_sizing;
 mod batch_writer;
 mod batches;
 mod checksums;

@@ -187,7 +187,7 @@ async fn produce(sender: &Rc<BatchSender>, accumulator: &mut Accumulator) {
             wake_at = wake_at.min(due.max(next_tick(now)));
         }
         let lingered_at = linger_end.unwrap_or(next_due + sender.linger).min(next_due + IDLE_MAX);
-        let ready_at = accumulator.next_full_batch().map_or(now, |at| at.min(lingered_at));
+        let ready_at = accumulator.next_full_batch(sender).map_or(now, |at| at.min(lingered_at));
         let [wake_at, idle_end, ready_at] = [wake_at, now + IDLE_MAX, ready_at]
             .map(|at| transaction_ends.map_or(at, |end| at.min(end)));
         if full {

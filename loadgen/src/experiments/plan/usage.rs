@@ -100,6 +100,9 @@ pub(super) struct Load {
     pub(super) consumers: f64,
     pub(super) linger_s: f64,
     pub(super) batch_bytes: f64,
+    /// Whether `batch_bytes` limits the compressed size of a batch.
+    #[serde(default)]
+    pub(super) fills_by_compressed_size: bool,
     /// Whether a producer fills one partition's batch at a time, as it does without keys.
     pub(super) is_sticky: bool,
     /// The followers of a partition that fetch through the bucket.
@@ -147,7 +150,8 @@ pub(super) struct Usage {
 
 impl Load {
     fn records_per_full_batch(&self) -> f64 {
-        ((self.batch_bytes - BATCH_HEADER_BYTES) / self.record_bytes).floor().max(1.0)
+        let ratio = if self.fills_by_compressed_size { self.compressed } else { 1.0 };
+        ((self.batch_bytes - BATCH_HEADER_BYTES) / (self.record_bytes * ratio)).floor().max(1.0)
     }
 
     pub(super) fn traffic(&self) -> Traffic {

@@ -7,6 +7,7 @@
 mod completion;
 mod connections;
 
+use crate::workers::batch_sizing::BatchSizer;
 use crate::workers::batch_writer::{BatchBytes, Idempotence};
 use crate::workers::batches::{PartitionQueue, SealedBatch};
 use crate::workers::in_flight::InFlightWindow;
@@ -16,6 +17,7 @@ use crate::workers::progress::{Interval, Kind};
 use crate::workers::stalls::StallTracker;
 use crate::workers::transaction::Transactions;
 use client::Connection;
+use model::RecordBatch;
 use runtime::buffer::ChunkPool;
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
@@ -93,6 +95,7 @@ pub(super) struct BatchSender {
     /// The unsent batches of each partition.
     pub(super) queues: RefCell<Vec<PartitionQueue>>,
     pub(super) linger: Duration,
+    pub(super) sizer: BatchSizer,
     leaders: KnownLeaders,
     /// For each partition, the sent batches from the oldest unacknowledged one on. Empty unless the
     /// producer is idempotent.
@@ -140,6 +143,11 @@ impl BatchSender {
                 producer.layout.leaders.iter().map(|_| Default::default()).collect(),
             ),
             linger: Duration::from_secs_f64(producer.args.linger_ms / 1000.0),
+            sizer: BatchSizer::new(
+                &producer.args,
+                producer.layout.message_limit,
+                producer.layout.slots(),
+            ),
             leaders: KnownLeaders::new(
                 &producer.bootstrap,
                 producer.args.client(),
@@ -231,7 +239,12 @@ impl BatchSender {
             }
         });
         let (spare, planned) = self.spare.borrow_mut().pop().unwrap_or_default();
+        let uncompressed_bytes = queue.open.writer.len();
         let bytes = queue.open.writer.finish(args.compression_type, idempotence, spare);
+        self.sizer.observe(uncompressed_bytes, bytes.len());
+        if bytes.len() > self.sizer.sealed_bytes_max && queue.open.planned.len() > 1 {
+            return self.seal_in_halves(&bytes, slot, queue, outcome);
+        }
         let batch = queue.seal(slot, bytes, planned);
         let (bytes, opened) = (batch.bytes.len() as u64, batch.opened);
         outcome.batches += 1;
@@ -239,6 +252,28 @@ impl BatchSender {
         outcome.batch_bytes += bytes;
         self.buffered_bytes.set(self.buffered_bytes.get() + bytes);
         self.list(slot, queue, opened);
+    }
+
+    /// Splits an open batch whose finished `bytes` are larger than the topic accepts.
+    #[cold]
+    fn seal_in_halves(
+        &self,
+        bytes: &[u8],
+        slot: usize,
+        queue: &mut PartitionQueue,
+        outcome: &mut ProducerOutcome,
+    ) {
+        const VALID: &str = "the producer's own batch is valid";
+        let (batch, _) = RecordBatch::split_first(bytes).expect(VALID);
+        let (planned, mut scratch) = (std::mem::take(&mut queue.open.planned), Vec::new());
+        let mut records = batch.records(&mut scratch).expect(VALID);
+        for half in planned.chunks(planned.len().div_ceil(2)) {
+            for record in records.by_ref().take(half.len()) {
+                queue.open.writer.push_again(batch.base_timestamp(), record.expect(VALID));
+            }
+            queue.open.planned.extend(half);
+            self.seal(slot, queue, outcome);
+        }
     }
 
     /// Completes all open batches, at the end of a transaction or of the schedule.
@@ -356,7 +391,7 @@ impl BatchSender {
     /// Whether the oldest unsent batch of a partition may go into a request now, whether or not its
     /// linger time has passed.
     fn may_send(&self, slot: usize, queue: &PartitionQueue, now: Nanos) -> bool {
-        let has_room = |window: &InFlightWindow| window.has_room(queue.first().0);
+        let has_room = |window: &InFlightWindow| window.has_room(queue.first_sequence());
         now >= queue.backoff_until
             && self.in_flight_windows.borrow().get(slot).is_none_or(has_room)
             && !self.awaits_first_response(slot)
@@ -379,7 +414,7 @@ impl BatchSender {
             let slot = lane.slots.borrow()[0];
             let queue = &mut queues[slot];
             if self.may_send(slot, queue, now) {
-                if bytes + queue.first().1 > REQUEST_BYTES && !batches.is_empty() {
+                if bytes + queue.first_bytes(&self.sizer) > REQUEST_BYTES && !batches.is_empty() {
                     break;
                 }
                 if queue.sealed.is_empty() {
