@@ -8,7 +8,7 @@
 use crate::exit::Failure;
 use crate::load::keys::Keys;
 use crate::load::schedule::Profile;
-use crate::options::args::{Args, GroupProtocol};
+use crate::options::args::{Args, GroupProtocol, Partitioner};
 use crate::options::flags::{self, Values, Variant};
 use crate::options::given::{is_given, is_typed};
 use crate::terminal::warn;
@@ -41,6 +41,8 @@ enum Need {
     NoProfile,
     OpenLoop,
     NumberedKeys,
+    UniformSticky,
+    Adaptive,
     Headers,
     DurationInUse,
     NoRecordLimit,
@@ -119,6 +121,8 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("batch-sizing", Run, &[]),
     ("compression-type", Run, &[]),
     ("partitioner", Run, &[]),
+    ("without-adaptive-partitioning", Run, &[Need::UniformSticky]),
+    ("partitioner-availability-timeout-ms", Run, &[Need::Adaptive]),
     ("rack-aware-partitioner", Run, &[]),
     ("max-in-flight", Run, &[]),
     ("buffer-memory", Run, &[]),
@@ -205,6 +209,7 @@ impl Need {
                 "--rate max has no schedule; set a rate",
             ),
             NumberedKeys => return unmet_by_keys(run),
+            Self::UniformSticky | Self::Adaptive => return unmet_by_partitioner(self, run),
             Headers => (run.headers > 0, "the records have no headers; set --headers"),
             // The duration also scales a rate profile and bounds the times of faults.
             DurationInUse => (
@@ -241,6 +246,16 @@ impl Need {
         };
         (!is_met).then_some(why)
     }
+}
+
+fn unmet_by_partitioner(need: Need, run: &Args) -> Option<&'static str> {
+    // A recording can mix records with and without keys.
+    let may_lack_keys = run.partitioner() == Partitioner::Murmur2 && run.replay.is_some();
+    if run.partitioner() != Partitioner::UniformSticky && !may_lack_keys {
+        return Some("the run has another partitioner; set --partitioner uniform-sticky");
+    }
+    (matches!(need, Need::Adaptive) && run.without_adaptive_partitioning)
+        .then_some("it is part of adaptive partitioning; omit --without-adaptive-partitioning")
 }
 
 fn unmet_by_keys(run: &Args) -> Option<&'static str> {

@@ -267,10 +267,19 @@ pub(crate) struct Args {
     #[arg(long, default_value = "none", value_parser = parse_codec, help_heading = "Producers")]
     #[serde(serialize_with = "codec_name")]
     pub(crate) compression_type: Compression,
-    /// Partitioner: round-robin, sticky (switches partition after each batch) or murmur2 (hashes
-    /// the key like the Java client) [default: murmur2 with keys, else sticky]
+    /// Partitioner: round-robin, sticky (switches partition after each batch), uniform-sticky
+    /// (switches after --batch-size bytes like the Java client) or murmur2 (hashes the key like the
+    /// Java client) [default: murmur2 with keys, else uniform-sticky]
     #[arg(long, value_enum, help_heading = "Producers")]
     pub(crate) partitioner: Option<Partitioner>,
+    /// Stop the uniform-sticky partitioner from preferring partitions with short queues, as
+    /// partitioner.adaptive.partitioning.enable=false
+    #[arg(long, help_heading = "Producers")]
+    pub(crate) without_adaptive_partitioning: bool,
+    /// The uniform-sticky partitioner skips a partition with queued batches if its leader has
+    /// accepted no request for this time. 0 disables this
+    #[arg(long, default_value_t = 0, value_name = "MS", help_heading = "Producers")]
+    pub(crate) partitioner_availability_timeout_ms: u64,
     /// Send records without keys only to partitions whose leader is in the producer's rack, as
     /// partitioner.rack.aware (KIP-1123)
     #[arg(long, help_heading = "Producers")]
@@ -499,7 +508,15 @@ pub(crate) enum BatchSizing {
 pub(crate) enum Partitioner {
     RoundRobin,
     Sticky,
+    UniformSticky,
     Murmur2,
+}
+
+impl Partitioner {
+    /// Whether a producer fills the batch of one partition at a time.
+    pub(crate) fn is_sticky(self) -> bool {
+        matches!(self, Self::Sticky | Self::UniformSticky)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize)]
@@ -640,7 +657,8 @@ impl Args {
     }
 
     pub(crate) fn partitioner(&self) -> Partitioner {
-        let default = if self.has_keys() { Partitioner::Murmur2 } else { Partitioner::Sticky };
+        let default =
+            if self.has_keys() { Partitioner::Murmur2 } else { Partitioner::UniformSticky };
         self.partitioner.unwrap_or(default)
     }
 

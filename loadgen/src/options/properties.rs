@@ -33,7 +33,7 @@ impl Translation {
 }
 
 /// Properties with a flag that takes the same value.
-const FLAGS: [(&str, &str); 17] = [
+const FLAGS: [(&str, &str); 18] = [
     ("client.rack", "client-rack"),
     ("max.poll.records", "max-poll-records"),
     ("bootstrap.servers", "bootstrap-server"),
@@ -41,6 +41,7 @@ const FLAGS: [(&str, &str); 17] = [
     ("request.timeout.ms", "request-timeout-ms"),
     ("linger.ms", "linger-ms"),
     ("batch.size", "batch-size"),
+    ("partitioner.availability.timeout.ms", "partitioner-availability-timeout-ms"),
     ("max.in.flight.requests.per.connection", "max-in-flight"),
     ("buffer.memory", "buffer-memory"),
     ("delivery.timeout.ms", "delivery-timeout-ms"),
@@ -131,16 +132,22 @@ fn translate_one(name: &str, value: &str, to: &mut Translation) -> Result<(), St
     let matches =
         |known: &&str| name == *known || (known.ends_with('.') && name.starts_with(known));
     let (keyword, shown) = (value.to_ascii_lowercase(), property_name(name));
+    let is_true = || keyword.parse::<bool>().map_err(|_| format!("{shown} must be true or false"));
     match (name, flag_in(&FLAGS), flag_in(&KEYWORD_FLAGS)) {
         // `batch.size=0` becomes 1, because both sizes give every record a batch of its own.
         ("batch.size", Some(flag), _) if value == "0" => to.set(flag, 1),
         (_, Some(flag), _) => to.set(flag, value),
         (_, _, Some(flag)) => to.set(flag, keyword),
-        ("enable.idempotence", ..) => match keyword.as_str() {
-            "true" => to.flags.push("--enable-idempotence".to_owned()),
-            "false" => {}
-            _ => return Err("enable.idempotence must be true or false".to_owned()),
-        },
+        ("enable.idempotence", ..) => {
+            to.flags.extend(is_true()?.then(|| "--enable-idempotence".to_owned()));
+        }
+        ("partitioner.adaptive.partitioning.enable", ..) => {
+            to.flags.extend((!is_true()?).then(|| "--without-adaptive-partitioning".to_owned()));
+        }
+        // This flag comes first, because partitioner.class overrides it.
+        ("partitioner.ignore.keys", ..) => {
+            to.flags.splice(..0, is_true()?.then(|| "--partitioner=uniform-sticky".to_owned()));
+        }
         ("partitioner.class", ..) if value.ends_with(".RoundRobinPartitioner") => {
             to.set("partitioner", "round-robin");
         }
@@ -180,6 +187,21 @@ mod tests {
     }
 
     #[test]
+    fn partitioner_properties_configure_the_run() {
+        use crate::options::args::Partitioner::{Murmur2, RoundRobin, UniformSticky};
+        let run = |text: &str| {
+            let flags = translated(text).unwrap().flags.into_iter().chain(["--key=fixed".into()]);
+            let run = crate::options::flags::parse_run(flags.map(Into::into)).unwrap();
+            let timeout_ms = run.partitioner_availability_timeout_ms;
+            (run.partitioner(), run.without_adaptive_partitioning, timeout_ms)
+        };
+        assert_eq!(run("partitioner.adaptive.partitioning.enable=FALSE"), (Murmur2, true, 0));
+        let text = "partitioner.ignore.keys=true partitioner.availability.timeout.ms=5";
+        assert_eq!(run(text), (UniformSticky, false, 5));
+        assert_eq!(run(&format!("partitioner.class=a.RoundRobinPartitioner {text}")).0, RoundRobin);
+    }
+
+    #[test]
     fn a_client_property_becomes_a_flag_or_is_ignored_or_refused() {
         let found = translated("metadata.max.age.ms=1 acks=ALL send.buffer.bytes=1").unwrap();
         assert_eq!(found.flags, ["--batch-sizing=compressed", "--acks=all"]);
@@ -188,7 +210,8 @@ mod tests {
         assert_eq!(found.unwrap().flags[1..], ["--delivery-timeout-ms=0"]);
         let found = translated("group.id=a schema.registry.url=b interceptor.classes=c").unwrap();
         assert!(found.flags.len() == 1 && found.notes.len() == 3, "{found:?}");
-        for bad in ["enable.idempotence=yes", "partitioner.class=Mine"] {
+        for bad in ["enable.idempotence=yes", "partitioner.class=Mine", "partitioner.ignore.keys=1"]
+        {
             let why = translated(bad).unwrap_err();
             assert!(why.contains(bad.split('=').next().unwrap()), "{why}");
         }

@@ -10,6 +10,7 @@ use crate::load::schedule::Schedule;
 use crate::options::args::Partitioner;
 use crate::workers::batches::PartitionQueue;
 use crate::workers::contents::Contents;
+use crate::workers::partitioner::UniformSticky;
 use crate::workers::producer::{Producer, ProducerOutcome};
 use crate::workers::progress::Window;
 use crate::workers::sender::BatchSender;
@@ -42,6 +43,7 @@ fn without_idle_time(wait: Range<Nanos>, idle: &Range<Nanos>) -> Nanos {
 /// Generates the records that are due and collects them into batches.
 pub(super) struct Accumulator {
     partitioner: Partitioner,
+    uniform: UniformSticky,
     /// The most bytes that one record adds to a batch.
     record_bytes_max: usize,
     /// An upper bound of the size of the open batches that can still grow.
@@ -82,6 +84,10 @@ impl Accumulator {
         let local_slots: Vec<usize> =
             (0..slots).filter(|_| args.rack_aware_partitioner).filter(is_local).collect();
         let first = producer.number * slots / args.producer_count().max(1) % slots;
+        let slot = local_slots.get(first % local_slots.len().max(1)).copied().unwrap_or(first);
+        let candidates =
+            if local_slots.is_empty() { (0..slots).collect() } else { local_slots.clone() };
+        let seed = !producer.seed ^ ((producer.number as u64) << 32);
         let contents = Contents::new(producer);
         let record_bytes_max = args.value_bytes_max()
             + args.key_bytes() as usize
@@ -91,13 +97,14 @@ impl Accumulator {
             record_bytes_max,
             open_bytes_max: 0,
             partitioner: args.partitioner(),
+            uniform: UniformSticky::new(candidates, slot, sender.sizer.full_bytes, seed),
             producers: args.producer_count() as u64,
             window: producer.progress.window(),
             schedule: producer.schedule.clone(),
             contents,
             transaction_starts: vec![0; slots],
             lingering: VecDeque::new(),
-            slot: local_slots.get(first % local_slots.len().max(1)).copied().unwrap_or(first),
+            slot,
             local_slots,
             generated: 0,
             held_back: false,
@@ -185,29 +192,20 @@ impl Accumulator {
         outcome: &mut ProducerOutcome,
     ) -> u64 {
         let producer = &sender.producer;
-        let layout = &producer.layout;
         self.contents.draw(producer, self.generated, self.schedule.number(), unix_ms);
-        if self.partitioner == Partitioner::Murmur2 {
-            let (first, partitions) = layout.span_of(self.generated as usize % layout.topics.len());
-            // Records without a key are distributed round-robin.
-            let by_turns = self.generated as usize / layout.topics.len() % partitions;
-            let key = self.contents.key();
-            self.slot = first + key.map_or(by_turns, |key| partition_of_key(key, partitions));
-        }
         let record_bytes = self.contents.bytes();
-        if self.partitioner == Partitioner::Sticky
-            && self.generated > 0
-            && queues[self.slot].open.is_empty()
-        {
-            self.next_slot(layout.slots());
-        }
-        let batch = &queues[self.slot].open;
+        let partitioner = match self.partitioner {
+            Partitioner::Murmur2 if self.contents.key().is_none() => Partitioner::UniformSticky,
+            other => other,
+        };
         let bytes = record_bytes + self.contents.header_bytes() + RECORD_OVERHEAD;
-        if !batch.is_empty() && bytes > sender.sizer.room(batch.writer.len()) {
-            sender.seal(self.slot, &mut queues[self.slot], outcome);
-            if self.partitioner == Partitioner::Sticky {
-                self.next_slot(layout.slots());
+        loop {
+            self.choose_slot(partitioner, sender, queues, now);
+            let queue = &mut queues[self.slot];
+            if queue.open.is_empty() || bytes <= sender.sizer.room(queue.open.writer.len()) {
+                break;
             }
+            sender.seal(self.slot, queue, outcome);
         }
         let queue = &mut queues[self.slot];
         let entered = without_idle_time(planned..now, &self.idle);
@@ -224,9 +222,13 @@ impl Accumulator {
             sequence: batch.next_sequence(),
             planned: Nanos(planned.0.wrapping_add_signed(producer.clock_offset)),
         };
+        let before = if batch.is_empty() { 0 } else { sender.sizer.estimate(batch.writer.len()) };
         self.contents.put(producer, &envelope, &mut batch.writer, unix_ms);
         batch.planned.push(planned);
-        let others = if self.partitioner == Partitioner::Sticky { 0 } else { self.open_bytes_max };
+        if partitioner == Partitioner::UniformSticky {
+            self.uniform.bytes += sender.sizer.estimate(batch.writer.len()) - before;
+        }
+        let others = if self.partitioner.is_sticky() { 0 } else { self.open_bytes_max };
         self.open_bytes_max = others.max(batch.writer.len());
         if self.window.contains(planned) {
             if !producer.args.without_timing {
@@ -241,9 +243,37 @@ impl Accumulator {
             outcome.sent_bytes += record_bytes as u64;
         }
         if self.partitioner == Partitioner::RoundRobin {
-            self.next_slot(layout.slots());
+            self.next_slot(queues.len());
         }
         record_bytes as u64
+    }
+
+    /// Sets the partition of the latest record. The choice is repeated if its batch is full.
+    fn choose_slot(
+        &mut self,
+        partitioner: Partitioner,
+        sender: &BatchSender,
+        queues: &[PartitionQueue],
+        now: Nanos,
+    ) {
+        match partitioner {
+            Partitioner::UniformSticky => {
+                if self.uniform.is_due(!queues[self.uniform.slot].open.is_empty()) {
+                    self.uniform.switch(|slot| sender.queued(slot, &queues[slot], now));
+                }
+                self.slot = self.uniform.slot;
+            }
+            Partitioner::Murmur2 => {
+                let layout = &sender.producer.layout;
+                let (first, count) = layout.span_of(self.generated as usize % layout.topics.len());
+                let key = self.contents.key().expect("only a record with a key is hashed");
+                self.slot = first + partition_of_key(key, count);
+            }
+            Partitioner::Sticky if self.generated > 0 && queues[self.slot].open.is_empty() => {
+                self.next_slot(queues.len());
+            }
+            Partitioner::Sticky | Partitioner::RoundRobin => {}
+        }
     }
 
     fn next_slot(&mut self, slots: usize) {
@@ -261,7 +291,7 @@ impl Accumulator {
             }
             self.lingering.pop_front();
         }
-        if self.partitioner != Partitioner::Sticky {
+        if !self.partitioner.is_sticky() {
             self.open_bytes_max = 0;
         }
         None

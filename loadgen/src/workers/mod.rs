@@ -20,6 +20,7 @@ pub(crate) mod layout;
 pub(crate) mod leaders;
 pub(crate) mod member;
 pub(crate) mod pace;
+mod partitioner;
 pub(crate) mod pool;
 pub(crate) mod producer;
 pub(crate) mod producer_loop;

@@ -2,7 +2,6 @@
 
 use super::args::{PlanArgs, StoreArgs};
 use super::usage::Load;
-use crate::options::args::Partitioner;
 use model::Compression;
 
 /// The plan is sized for this quantile of each uncertain input.
@@ -68,7 +67,7 @@ impl Workload {
             linger_s: run.linger_ms / 1e3,
             batch_bytes: f64::from(run.batch_size),
             fills_by_compressed_size: run.fills_by_compressed_size(),
-            is_sticky: run.partitioner() == Partitioner::Sticky,
+            is_sticky: run.partitioner().is_sticky(),
             ..Load::default()
         };
         Self {

@@ -32,6 +32,7 @@ impl BatchSender {
                     slots: RefCell::default(),
                     ready_at: Cell::new(NEVER),
                     throttled_until: Cell::default(),
+                    last_request_at: Cell::default(),
                     in_flight: RefCell::default(),
                     window_full_ns: Cell::new(0),
                     sending: Cell::new(false),
@@ -242,6 +243,7 @@ impl BatchSender {
     /// Counts a request and the records that it sends for the first time. Returns the time.
     fn count_request(&self, lane: &Lane, batches: &mut [SealedBatch]) -> Nanos {
         let (now, mut records) = (clock::now(), 0);
+        lane.last_request_at.set(now);
         if self.producer.args.client_rack.is_some() && self.producer.progress.window().contains(now)
         {
             self.count_racks(lane, batches);

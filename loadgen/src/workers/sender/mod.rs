@@ -56,6 +56,7 @@ struct Lane {
     /// The earliest time at which a batch for this leader can be ready to send.
     ready_at: Cell<Nanos>,
     throttled_until: Cell<Nanos>,
+    last_request_at: Cell<Nanos>,
     in_flight: RefCell<VecDeque<InFlight>>,
     /// The nanoseconds of the measurement during which `--max-in-flight` held a ready batch back.
     window_full_ns: Cell<u64>,
@@ -218,6 +219,22 @@ impl BatchSender {
         if !std::mem::replace(&mut queue.is_listed, true) {
             lane.slots.borrow_mut().push_back(slot);
         }
+    }
+
+    /// The number of a partition's unsent batches as adaptive partitioning sees it, or `None` if
+    /// they wait for a leader that has exceeded the availability timeout.
+    pub(super) fn queued(&self, slot: usize, queue: &PartitionQueue, now: Nanos) -> Option<usize> {
+        let args = &self.producer.args;
+        let batches = queue.sealed.len() + usize::from(!queue.open.is_empty());
+        if batches == 0 || args.without_adaptive_partitioning {
+            return Some(0);
+        }
+        let waited_ms = || {
+            let lane = &self.lanes.borrow()[self.lane_of.borrow()[slot]];
+            now.since(lane.ready_at.get().max(lane.last_request_at.get())) / 1_000_000
+        };
+        let timeout_ms = args.partitioner_availability_timeout_ms;
+        (timeout_ms == 0 || waited_ms() <= timeout_ms).then_some(batches)
     }
 
     /// Completes a partition's open batch, which makes it ready to be sent.

@@ -1,0 +1,96 @@
+//! The uniform sticky partitioner of Kafka's Java client (KIP-794).
+//!
+//! A producer stays on a partition for a number of bytes, however many batches they take, so that a
+//! slow broker does not attract records. It then prefers the partitions with the shortest queues.
+//! The Java client draws each partition independently. This partitioner draws without replacement,
+//! which gives the same shares, and gives them in a short run too.
+
+use runtime::random::Random;
+
+/// Chooses the partition of one producer's records, regardless of their keys.
+pub(super) struct UniformSticky {
+    /// The candidates. The current round has drawn the first `drawn` of them.
+    slots: Vec<usize>,
+    drawn: usize,
+    /// The shortest and longest queue at the start of the round, or `None` if no partition was
+    /// available. One scan per round keeps the cost of a switch independent of the partition count.
+    queue_range: Option<(usize, usize)>,
+    random: Random,
+    batch_size: usize,
+    /// The current partition, and the estimated batch bytes that it has received since the switch.
+    pub(super) slot: usize,
+    pub(super) bytes: usize,
+}
+
+impl UniformSticky {
+    /// Starts on the partition `first`, which is one of `slots`.
+    pub(super) fn new(mut slots: Vec<usize>, first: usize, batch_size: usize, seed: u64) -> Self {
+        let at = slots.iter().position(|slot| *slot == first).expect("`first` is a candidate");
+        slots.swap(0, at);
+        let (queue_range, random) = (Some((0, 0)), Random::new(seed));
+        Self { slots, drawn: 1, queue_range, random, batch_size, slot: first, bytes: 0 }
+    }
+
+    /// Whether the current partition has had its share. An open batch delays the switch by up to
+    /// another share, because it would otherwise linger half empty.
+    pub(super) fn is_due(&self, has_open_batch: bool) -> bool {
+        self.bytes >= self.batch_size << u8::from(has_open_batch)
+    }
+
+    /// Moves to the next partition. `queued` returns a partition's number of unsent batches, or
+    /// `None` if it is unavailable. The longest queue has the weight 1, and each batch less adds 1.
+    pub(super) fn switch(&mut self, queued: impl Fn(usize) -> Option<usize>) {
+        self.bytes = 0;
+        loop {
+            if self.drawn == self.slots.len() {
+                let lengths = self.slots.iter().filter_map(|slot| queued(*slot));
+                (self.drawn, self.queue_range) = (0, lengths.clone().min().zip(lengths.max()));
+            }
+            let skipped = self.random.below((self.slots.len() - self.drawn) as u64);
+            self.slots.swap(self.drawn, self.drawn + skipped as usize);
+            (self.slot, self.drawn) = (self.slots[self.drawn], self.drawn + 1);
+            let Some((shortest, longest)) = self.queue_range else { return };
+            let threshold = shortest + self.random.below((longest - shortest + 1) as u64) as usize;
+            if queued(self.slot).is_some_and(|length| length <= threshold) {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn choices(queues: [Option<usize>; 3], switches: usize) -> [usize; 3] {
+        let (mut partitioner, mut counts) = (UniformSticky::new(vec![0, 1, 2], 1, 100, 7), [0; 3]);
+        for _ in 0..switches {
+            counts[partitioner.slot] += 1;
+            partitioner.switch(|slot| queues[slot]);
+        }
+        counts
+    }
+
+    #[test]
+    fn idle_partitions_get_equal_shares_in_a_short_run() {
+        assert_eq!(choices([Some(0); 3], 6), [2, 2, 2]);
+    }
+
+    #[test]
+    fn share_of_a_partition_falls_with_its_queue_and_is_zero_while_it_is_unavailable() {
+        let thousands = |queues, switches| choices(queues, switches).map(|n| (n + 500) / 1000);
+        assert_eq!(thousands([Some(50), Some(53), Some(51)], 80_000), [40, 10, 30]);
+        assert_eq!(choices([None, Some(0), Some(0)], 100), [0, 50, 50]);
+        assert_eq!(thousands([None; 3], 3000), [1, 1, 1]);
+    }
+
+    #[test]
+    fn open_batch_delays_the_switch_until_twice_the_batch_size() {
+        let mut partitioner = UniformSticky::new(vec![0], 0, 100, 7);
+        let due = [99, 100, 199, 200].map(|bytes| {
+            partitioner.bytes = bytes;
+            (partitioner.is_due(false), partitioner.is_due(true))
+        });
+        assert_eq!(due, [(false, false), (true, false), (true, false), (true, true)]);
+    }
+}
