@@ -7,6 +7,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use testkit::Broker;
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
@@ -172,6 +173,91 @@ fn a_consumer_that_retention_overtakes_resets_its_offset() {
     assert!(json["verification"]["lost"] == 0 && code != Some(3), "{text}");
 }
 
+/// Runs a load of `records` records that must all arrive, without an error.
+fn run_cleanly(broker: &Broker, records: u64, line: &str) -> Value {
+    let line = format!("--num-records {records} --producers 1 --consumers 1 {line}");
+    let (code, text, json) = run(broker, &line);
+    assert!(code != Some(3) && json["throughput"]["consumed_records"] == records, "{text}");
+    assert_eq!(json["errors"], serde_json::json!({}), "{text}");
+    json
+}
+
+#[test]
+fn consumer_fetches_incrementally_and_replaces_a_lost_session_without_an_error() {
+    static FULL: AtomicU64 = AtomicU64::new(0);
+    static INCREMENTAL: AtomicU64 = AtomicU64::new(0);
+    const FETCH_SESSION_ID_NOT_FOUND: u8 = 70;
+    let _machine = MACHINE.read();
+    let broker = proxied(Duration::ZERO, |key, response| {
+        // Each of the 40 partitions takes 37 bytes, and a response has at most one small record.
+        if key == FETCH && response.len() > 40 * 37 {
+            FULL.fetch_add(1, Relaxed);
+        } else if key == FETCH && INCREMENTAL.fetch_add(1, Relaxed) == 5 {
+            response[14] = FETCH_SESSION_ID_NOT_FOUND;
+        }
+    });
+    let line = "--partitions 40 --key fixed --record-size 50 --batch-size 1 --acks 1";
+    run_cleanly(&broker, 20, &format!("{line} --max-partition-fetch-bytes 1"));
+    assert_eq!(FULL.load(Relaxed), 2);
+}
+
+#[test]
+fn producer_adds_partitions_to_transactions_only_without_transaction_version_2() {
+    static ADDS: AtomicU64 = AtomicU64::new(0);
+    fn count(key: i16, _: &mut [u8]) {
+        const ADD_PARTITIONS_TO_TXN: i16 = 24;
+        ADDS.fetch_add(u64::from(key == ADD_PARTITIONS_TO_TXN), Relaxed);
+    }
+    let _machine = MACHINE.read();
+    let line = "--rate 1000 --partitions 2 --transaction-duration-ms 20 \
+                --isolation-level read_committed";
+    run_cleanly(&proxied(Duration::ZERO, count), 200, line);
+    assert_eq!(ADDS.load(Relaxed), 0);
+    let without_feature = proxied(Duration::ZERO, |key, response| {
+        count(key, response);
+        let name = b"transaction.version";
+        while let Some(at) = response.windows(name.len()).position(|bytes| bytes == name) {
+            response[at] = b'x';
+        }
+    });
+    run_cleanly(&without_feature, 200, line);
+    assert!(ADDS.load(Relaxed) > 0);
+}
+
+#[test]
+fn default_partitioner_stays_on_a_partition_until_it_has_sent_the_batch_size() {
+    let _machine = MACHINE.read();
+    let line = "--rate 200 --record-size 100 --linger-ms 0 --partitions 4 --acks 1";
+    let json = run_cleanly(&start(""), 20, line);
+    let partitions = json["partitions"].as_array().unwrap();
+    assert_eq!(
+        partitions.iter().filter(|one| number(one, "/acknowledged_records") > 0.0).count(),
+        1
+    );
+}
+
+#[test]
+fn batches_that_compress_worse_than_estimated_stay_within_the_message_limit() {
+    let _machine = MACHINE.read();
+    // Most keys are one repeated letter. The others hardly compress.
+    let (dir, mut random) = (temporary(), runtime::random::Random::new(1));
+    let mut keys = format!("{}\n", "a".repeat(400)).repeat(400);
+    for _ in 0..100 {
+        keys.extend((0..400).map(|_| char::from(b'!' + random.below(90) as u8)).chain(['\n']));
+    }
+    let path = dir.path().join("keys");
+    std::fs::write(&path, keys).unwrap();
+    let line = format!(
+        "--rate max --seed 1 --key file:{} --record-size 40 --headers 1 --header-size 1 \
+         --linger-ms 1000 --compression-type lz4 --batch-sizing compressed --enable-idempotence \
+         --topic-config max.message.bytes=4000",
+        path.display()
+    );
+    let json = run_cleanly(&start(""), 8000, &line);
+    // Only eight uncompressed records are within the limit.
+    assert!(8000.0 / number(&json, "/batches/count") > 10.0, "{}", json["batches"]);
+}
+
 #[test]
 fn an_unreachable_advertised_address_is_named_before_the_run() {
     let _machine = MACHINE.read();
@@ -257,18 +343,15 @@ fn rack_aware_clients_keep_their_bytes_in_their_racks() {
 #[test]
 #[ignore = "uses real time: cargo xtask check"]
 fn commit_every_poll_makes_a_consumer_commit_about_once_per_fetch() {
-    static COMMITS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
+    static COMMITS: AtomicU64 = AtomicU64::new(0);
     const OFFSET_COMMIT: i16 = 8;
     let _machine = MACHINE.read();
     let broker = proxied(Duration::ZERO, |key, _| {
-        COMMITS.fetch_add(u64::from(key == OFFSET_COMMIT), std::sync::atomic::Ordering::Relaxed);
+        COMMITS.fetch_add(u64::from(key == OFFSET_COMMIT), Relaxed);
     });
     let (_, text, json) =
         run(&broker, "--rate 20 --duration 2s --warmup 0s --acks 1 --commit-every-poll");
-    let (commits, fetches) = (
-        COMMITS.load(std::sync::atomic::Ordering::Relaxed),
-        json["batches"]["fetches"].as_u64().unwrap(),
-    );
+    let (commits, fetches) = (COMMITS.load(Relaxed), json["batches"]["fetches"].as_u64().unwrap());
     assert!(commits > fetches / 2 && commits <= fetches + 2, "{commits} of {fetches}: {text}");
 }
 
