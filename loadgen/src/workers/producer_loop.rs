@@ -191,6 +191,7 @@ async fn produce(sender: &Rc<BatchSender>, accumulator: &mut Accumulator) {
         let [wake_at, idle_end, ready_at] = [wake_at, now + IDLE_MAX, ready_at]
             .map(|at| transaction_ends.map_or(at, |end| at.min(end)));
         if full {
+            accumulator.held_back = true;
             sender.until_changed_or(wake_at).await;
             continue;
         }

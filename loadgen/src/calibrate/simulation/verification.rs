@@ -30,7 +30,10 @@ impl Oracle<'_> {
                     passed_over undelivered";
         zero.split(' ').for_each(|name| self.equal(&format!("verification/{name}"), 0));
         let has_foreign = self.reported("verification/foreign") != 0;
-        self.require("verification/foreign", has_foreign == cluster.has_foreign, cluster);
+        // Retention and compaction remove foreign records too.
+        let is_right =
+            has_foreign == cluster.has_foreign || !has_foreign && cluster.cleanup.is_some();
+        self.require("verification/foreign", is_right, cluster);
         let deleted =
             self.ledger.removed_offsets * u64::from(cluster.cleanup == Some(Cleanup::Delete));
         let readers = self.ledger.assignments.len() as f64;
