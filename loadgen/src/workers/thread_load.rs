@@ -9,6 +9,8 @@ use runtime::{race, timer};
 use std::time::Duration;
 
 const TICK_MS: u64 = 10;
+/// The shortest time between two readings of a thread's busy time.
+const BUSY_INTERVAL_MS: u64 = 100;
 const MS: u64 = 1_000_000;
 
 /// How busy one or several worker threads were, and how late they reacted.
@@ -38,8 +40,9 @@ impl ThreadLoad {
     }
 
     async fn watch(&mut self, progress: &Progress) {
-        let (busy, mut first) = ((!is_simulated()).then(BusyTime::of_this_thread), None);
-        for tick in 0u64.. {
+        let (busy, mut meter) =
+            ((!is_simulated()).then(BusyTime::of_this_thread), BusyMeter::default());
+        loop {
             let due = clock::now() + Duration::from_millis(TICK_MS);
             timer::sleep_until(due).await;
             let (now, window) = (clock::now(), progress.window());
@@ -47,13 +50,27 @@ impl ThreadLoad {
                 continue;
             }
             self.on_tick(due, now, window);
-            if let Some(busy) = busy.as_ref().filter(|_| tick % 10 == 0 && window.contains(now)) {
-                let total = busy.total();
-                let (since, before) = *first.get_or_insert((now, total));
-                let spent = total.saturating_sub(before).as_nanos() as f64;
-                self.busy_share = spent / now.since(since).max(1) as f64;
+            if let Some(busy) = busy.as_ref().filter(|_| window.contains(now)) {
+                self.busy_share = meter.share(now, || busy.total()).unwrap_or(self.busy_share);
             }
         }
+    }
+}
+
+/// Reads a thread's busy time by the clock, because a saturated thread misses most of its ticks.
+#[derive(Default)]
+struct BusyMeter {
+    first: Option<(Nanos, Duration)>,
+    due: Nanos,
+}
+
+impl BusyMeter {
+    /// The busy fraction of the time since the first reading, if a reading is due.
+    fn share(&mut self, now: Nanos, read: impl FnOnce() -> Duration) -> Option<f64> {
+        let total = (now >= self.due).then(read)?;
+        self.due = now + Duration::from_millis(BUSY_INTERVAL_MS);
+        let (since, before) = *self.first.get_or_insert((now, total));
+        Some(total.saturating_sub(before).as_nanos() as f64 / now.since(since).max(1) as f64)
     }
 }
 
@@ -73,6 +90,14 @@ pub(super) async fn measured<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn saturated_thread_is_measured_although_it_rarely_ticks() {
+        let mut meter = BusyMeter::default();
+        let shares =
+            [0, 10, 400].map(|ms| meter.share(Nanos(ms * MS), || Duration::from_millis(ms)));
+        assert_eq!(shares, [Some(0.0), None, Some(1.0)]);
+    }
 
     #[test]
     fn thread_stall_counts_in_the_delay_percentiles_in_proportion_to_its_duration() {
