@@ -10,7 +10,7 @@ use crate::report::charts::{Chart, Line, Scale, lines};
 use crate::report::experiment::charts::{self, Axis};
 use crate::report::experiment::document::{Conclusion, Document};
 use crate::report::experiment::measures::Measure;
-use crate::report::experiment::point::{Point, main_latency};
+use crate::report::experiment::point::{Point, main_lag, main_latency};
 use crate::report::output::{Output, pretty};
 use crate::report::{html, markdown};
 use crate::verdict::result::{RunResult, Sample};
@@ -143,6 +143,7 @@ impl Comparison {
             details
                 .extend((!rows.is_empty()).then(|| format!("{start} {}.{end}", rows.join(", "))));
         }
+        details.extend(self.medians());
         for side in self.points.iter().filter(|side| !side.caveats().is_empty()) {
             details.push(format!("Caveats of {}: {}.", side.name, side.caveat_labels()));
         }
@@ -152,6 +153,18 @@ impl Comparison {
         }
         details.extend(batch::warnings());
         Conclusion { headline, details, is_good }
+    }
+
+    /// The throughput, the latency and the lag of both sides, whether or not they differ.
+    fn medians(&self) -> Option<String> {
+        let clause = |measure: Measure| {
+            let [a, b] = self.points.each_ref().map(|side| side.median(measure));
+            let title = measure.title_and_unit().0.to_lowercase();
+            Some(format!("{title} {} against {}", measure.phrase(b?), a?.brief()))
+        };
+        let measures = [Measure::Acknowledged, main_latency(&self.points), main_lag(&self.points)];
+        let clauses: Vec<String> = measures.into_iter().filter_map(clause).collect();
+        (self.rounds > 0).then(|| format!("B against A: {}.", clauses.join(", ")))
     }
 
     fn notes(&self, differ: &[String]) -> Vec<String> {

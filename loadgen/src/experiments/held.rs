@@ -189,10 +189,11 @@ fn warn_of_incompressible_values(runs: &[&mut Args]) {
         let settings = settings.filter(|setting| setting.starts_with("compression."));
         (run.compression_type, settings.cloned().collect::<Vec<_>>())
     };
-    if differs(runs, codecs) && runs.iter().all(|run| run.has_incompressible_values()) {
+    let is_random = |run: &&mut Args| run.payload_file.is_none() && run.has_random_payload();
+    if differs(runs, codecs) && runs.iter().all(is_random) {
         warn_once(
             "the runs differ in compression, but their random values are incompressible; set \
-             --payload json, --payload file:PATH or --compressibility",
+             --payload json, --payload-file or --compressibility",
         );
     }
 }

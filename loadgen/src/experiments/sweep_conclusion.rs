@@ -6,7 +6,7 @@ use crate::numbers::counted;
 use crate::report::experiment::caveats::Caveat;
 use crate::report::experiment::document::{Conclusion, distinct};
 use crate::report::experiment::measures::{Bound, Measure, Reading};
-use crate::report::experiment::point::{Point, main_latency, size_measures};
+use crate::report::experiment::point::{Point, main_lag, main_latency, size_measures};
 use std::collections::BTreeSet;
 
 /// The number of runs whose range estimates the noise.
@@ -55,7 +55,7 @@ pub(super) fn of(combinations: &[Combination], points: &[Point]) -> Conclusion {
     let tail = main_latency(points);
     let kind =
         if matches!(tail, Measure::Produce(_)) { Measure::Produce } else { Measure::EndToEnd };
-    let others = [distinct([kind("p50"), tail, Measure::MaxLag]), size_measures(points)].concat();
+    let others = [distinct([kind("p50"), tail, main_lag(points)]), size_measures(points)].concat();
     details.extend(others.into_iter().filter_map(|measure| ranking(measure, &passed)));
     let mut limits = Vec::new();
     if !passed.is_empty() && passed.len() < valid.len() {

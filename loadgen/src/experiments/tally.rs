@@ -2,6 +2,7 @@
 
 use crate::exit::ExitStatus;
 use crate::verdict::result::{Outcome, OwnLimit, RunResult};
+use crate::verdict::watched_group::LagTrend;
 
 const SIGNIFICANT: f64 = 0.05;
 
@@ -37,11 +38,10 @@ impl Tally {
         }
         self.measured[side] += 1;
         let is_own_lag = run.own_limit == Some(OwnLimit::ConsumerCpu);
-        self.fell_behind[side] += u32::from(
-            is_gone
-                || run.cluster_fell_behind()
-                || run.open_loop && run.has_growing_lag() && !is_own_lag,
-        );
+        let watched = run.watched_group.as_ref().map(|group| group.trend);
+        let is_lagging = run.has_growing_lag() && !is_own_lag || watched == Some(LagTrend::Growing);
+        self.fell_behind[side] +=
+            u32::from(is_gone || run.cluster_fell_behind() || run.open_loop && is_lagging);
         self.failed_verification[side] += u32::from(run.has_failed_verification());
     }
 
@@ -94,6 +94,16 @@ mod tests {
             tally.count(side, &run);
         }
         tally.ending()
+    }
+
+    #[test]
+    fn lag_of_a_watched_group_counts_but_that_of_loadgens_saturated_consumers_does_not() {
+        let (mut tally, mut run) = (Tally::default(), RunResult::example());
+        (run.lag.groups[0].trend, run.own_limit) = ("growing".into(), Some(OwnLimit::ConsumerCpu));
+        tally.count(0, &run);
+        run.watched_group.get_or_insert_default().trend = LagTrend::Growing;
+        tally.count(1, &run);
+        assert_eq!(tally.fell_behind, [0, 1]);
     }
 
     #[test]

@@ -731,10 +731,11 @@ impl Args {
     pub(crate) fn scrambles_envelopes(&self) -> bool {
         let by_broker = self.topic_config.iter().any(|one| one.starts_with("compression.type="));
         let is_compressed = by_broker || self.compression_type != Compression::None;
-        is_compressed && self.has_incompressible_values()
+        is_compressed && self.has_random_payload()
     }
 
-    pub(crate) fn has_incompressible_values(&self) -> bool {
+    /// Whether `--payload` generates values that no codec can shrink.
+    pub(crate) fn has_random_payload(&self) -> bool {
         self.payload == PayloadKind::Random && self.compressibility == 0.0
     }
 

@@ -28,6 +28,7 @@ impl Caveat {
         let has_objective = |outcome: &str| run.objectives.iter().any(|one| one.outcome == outcome);
         let is_overloaded = run.outcome() == Outcome::Overloaded;
         let watched = run.watched_group.as_ref().map(|group| group.trend);
+        let is_verified = run.verification.complete && run.verification.not_verified.is_empty();
         let all = [
             (Self::VerificationFailed, run.has_failed_verification()),
             (Self::Invalid, !run.is_result()),
@@ -35,11 +36,11 @@ impl Caveat {
             (Self::ConsumersFellBehind, run.has_growing_lag()),
             (Self::WatchedGroupFellBehind, watched == Some(LagTrend::Growing)),
             (Self::WatchedGroupUnknown, watched == Some(LagTrend::Unknown)),
-            (Self::Throttled, run.throttle.produce.responses + run.throttle.fetch.responses > 0),
+            (Self::Throttled, run.was_throttled()),
             (Self::ObjectiveMissed, has_objective("FAIL")),
             (Self::ObjectiveUnknown, has_objective("INCONCLUSIVE")),
             (Self::LimitedByLoadgen, run.own_limit.is_some()),
-            (Self::NotVerified, run.lag.groups.is_empty() || !run.verification.complete),
+            (Self::NotVerified, run.lag.groups.is_empty() || !is_verified),
             (Self::NotAcknowledged, run.option("acks") == "0"),
         ];
         all.into_iter().filter_map(|(caveat, applies)| applies.then_some(caveat)).collect()
@@ -137,6 +138,8 @@ mod tests {
         let mut run = RunResult::example();
         assert_eq!(verdict(&run), "fine");
         (run.throttle.fetch.responses, run.lag.groups) = (1, Vec::new());
+        assert_eq!(verdict(&run), "fine (not verified)", "a brief throttle is only a note");
+        run.throttle.fetch.total_ms = 4000;
         assert_eq!(verdict(&run), "fine (throttled by a quota, not verified)");
     }
 

@@ -2,12 +2,14 @@
 
 use super::caveats::{self, Caveat};
 use super::measures::{Measure, Reading};
-use super::point::{Point, main_latency, size_measures};
+use super::point::{Point, main_lag, main_latency, size_measures};
 use crate::report::charts::escape;
 use std::fmt::Write as _;
 
 /// The width of a chart, of which three fit side by side.
 const WIDTH: f64 = 384.0;
+/// A chart of up to this width is scaled down to `WIDTH`, so that it keeps its place in the row.
+const SHRUNK_WIDTH_MAX: f64 = 480.0;
 /// The height of a chart's title.
 const TOP: f64 = 26.0;
 const CHARACTER_WIDTH: f64 = 7.0;
@@ -27,10 +29,10 @@ pub(crate) struct Axis<'a> {
 /// every combination of the values of `axes`, and the last axis changes fastest.
 pub(crate) fn all(axes: &[Axis<'_>], points: &[Point]) -> String {
     use Measure::{Acknowledged, BrokerCpu, Consumed, EndToEnd, MaxLag, Produce};
-    let first = [Acknowledged, main_latency(points), MaxLag];
+    let first = [Acknowledged, main_latency(points), main_lag(points)];
     let mut others = size_measures(points);
     others.extend(points.iter().any(|point| point.failure().is_some()).then_some(Consumed));
-    others.extend([EndToEnd("p50"), EndToEnd("p99"), Produce("p99"), BrokerCpu]);
+    others.extend([EndToEnd("p50"), EndToEnd("p99"), Produce("p99"), MaxLag, BrokerCpu]);
     others.retain(|of| !first.contains(of) && points.iter().any(|one| one.median(*of).is_some()));
     let varied: Vec<_> = axes.iter().copied().filter(|axis| axis.values.len() > 1).collect();
     let draw = |measure| {
@@ -55,7 +57,7 @@ fn is_rising(values: &[String]) -> bool {
 /// The CSS class of a mark, and the sign after its value for readers who cannot see the colour.
 fn style(is_valid: bool, has_failed: bool) -> (&'static str, &'static str) {
     match (is_valid, has_failed) {
-        (false, _) => ("void", " ×"),
+        (false, _) => ("void", " ?"),
         (true, true) => ("failed", " !"),
         (true, false) => ("passed", ""),
     }
@@ -76,7 +78,7 @@ fn legend(points: &[Point], has_heat_maps: bool) -> String {
         let _ = write!(out, "<span><i class=\"failed\"></i>! {}</span>", failures.join(", or "));
     }
     if points.iter().flat_map(|point| &point.runs).any(|run| !run.is_counted) {
-        out += "<span><i class=\"void\"></i>× invalid or not counted</span>";
+        out += "<span><i class=\"void\"></i>? invalid or not counted</span>";
     }
     if points.iter().any(|point| point.runs.len() > 1) {
         out += "<span>Values are medians, and small dots are single runs.</span>";
@@ -92,7 +94,7 @@ fn text(class: &str, x: f64, y: f64, content: &str) -> String {
 fn fit(label: &str, width: f64) -> String {
     match label.chars().count().saturating_sub((width / CHARACTER_WIDTH) as usize) {
         0 => label.to_owned(),
-        excess => std::iter::once('…').chain(label.chars().skip(excess + 1)).collect(),
+        excess => std::iter::once('…').chain(label.chars().skip(excess + 2)).collect(),
     }
 }
 
@@ -189,9 +191,10 @@ impl Plot<'_> {
 
     fn svg(&self, kind: &str, (width, height): (f64, f64), scale: &Scale, body: &str) -> String {
         let (title, unit) = self.measure.title_and_unit();
+        let shown = if width <= SHRUNK_WIDTH_MAX { WIDTH } else { width };
         let log = if scale.log_from.is_some() { ", log scale" } else { "" };
         format!(
-            "<svg class=\"{kind}\" style=\"width:{width:.0}px\" viewBox=\"0 0 {width:.0} {height:.0}\" \
+            "<svg class=\"{kind}\" style=\"width:{shown:.0}px\" viewBox=\"0 0 {width:.0} {height:.0}\" \
              role=\"group\" aria-label=\"{title}\"><text y=\"14\"><tspan class=\"title\">{title}</tspan>\
              <tspan dx=\"8\">{unit}{log}</tspan></text>{body}</svg>"
         )

@@ -51,7 +51,7 @@ impl Reading {
     }
 
     fn at_least(self, applies: bool) -> Self {
-        let highest = self.value * UNBOUNDED;
+        let highest = self.value.max(1.0) * UNBOUNDED;
         if applies { Self { highest, bound: Bound::AtLeast, ..self } } else { self }
     }
 
@@ -82,6 +82,8 @@ pub(crate) enum Measure {
     Produce(&'static str),
     EndToEnd(&'static str),
     MaxLag,
+    /// The maximum lag of `--watch-group`.
+    WatchedLag,
     CompressionRatio,
     BrokerCpu,
     BrokerCpuPerGb,
@@ -98,6 +100,7 @@ impl Measure {
             Self::Produce(name) => return (format!("Produce {name} latency"), "ms"),
             Self::EndToEnd(name) => return (format!("End-to-end {name} latency"), "ms"),
             Self::MaxLag => ("Maximum lag", "records"),
+            Self::WatchedLag => ("Maximum lag of the watched group", "records"),
             Self::CompressionRatio => ("Compression ratio", ""),
             Self::BrokerCpu => ("Broker CPU", "s per million records"),
             Self::BrokerCpuPerGb => ("Broker CPU", "s/GB"),
@@ -129,9 +132,16 @@ impl Measure {
             Self::Produce(name) => percentile(&latency.produce, name, &delays[..1], by_producers)?,
             Self::EndToEnd(name) => percentile(&latency.end_to_end, name, &delays, by_either)?,
             Self::MaxLag => exact(run.max_lag()? as f64).at_most(by_consumers, f64::MAX),
+            Self::WatchedLag => {
+                let group = run.watched_group.as_ref()?;
+                exact(group.max_records? as f64).at_least(group.gap.is_some())
+            }
             Self::CompressionRatio => exact(run.batches.compression_ratio),
-            Self::BrokerCpu => exact(broker?.cpu_s_per_million_records?),
-            Self::BrokerCpuPerGb => exact(broker?.cpu_s_per_gb?),
+            // A broker that loadgen cannot saturate spreads its fixed costs over fewer records.
+            Self::BrokerCpu => {
+                exact(broker?.cpu_s_per_million_records?).at_most(by_producers, f64::MAX)
+            }
+            Self::BrokerCpuPerGb => exact(broker?.cpu_s_per_gb?).at_most(by_producers, f64::MAX),
             Self::LoadgenCpu => exact(run.resources.loadgen.cpu_s_per_million_records?),
         })
     }
@@ -159,7 +169,9 @@ impl Measure {
     /// A value of this figure with the precision of a table.
     pub(crate) fn digits(self, value: f64) -> String {
         match self {
-            Self::Acknowledged | Self::Consumed | Self::MaxLag => thousands(value),
+            Self::Acknowledged | Self::Consumed | Self::MaxLag | Self::WatchedLag => {
+                thousands(value)
+            }
             Self::Megabytes => format!("{value:.1}"),
             Self::ScheduleMet => format!("{:.1}", value * 100.0),
             Self::CompressionRatio => format!("{value:.2}"),

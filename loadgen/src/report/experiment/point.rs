@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
 /// The figures of a point, as (measure, JSON field, column). CSV files keep this order.
-pub(crate) const FIGURES: [(Measure, &str, &str); 13] = [
+pub(crate) const FIGURES: [(Measure, &str, &str); 14] = [
     (Measure::Acknowledged, "acknowledged_per_s", "acked/s"),
     (Measure::Megabytes, "mb_per_s", "MB/s"),
     (Measure::ScheduleMet, "schedule_met", "met %"),
@@ -22,6 +22,7 @@ pub(crate) const FIGURES: [(Measure, &str, &str); 13] = [
     (Measure::BrokerCpuPerGb, "broker_cpu_s_per_gb", "broker CPU s/GB"),
     (Measure::LoadgenCpu, "loadgen_cpu_s_per_million_records", "loadgen CPU s/M"),
     (Measure::Consumed, "consumed_per_s", "consumed/s per group"),
+    (Measure::WatchedLag, "watched_max_lag_records", "watched lag"),
 ];
 
 /// A finished run of an experiment.
@@ -155,7 +156,17 @@ pub(crate) fn main_latency(points: &[Point]) -> Measure {
     all.into_iter().min_by_key(missing).expect("the list is not empty")
 }
 
-/// The figures whose value is a result only if the points differ in record size or compression.
+/// The lag that represents these points: that of the user's own group if a run watched one.
+pub(crate) fn main_lag(points: &[Point]) -> Measure {
+    let mut runs = points.iter().flat_map(|point| &point.runs);
+    if runs.any(|run| run.result.watched_group.is_some()) {
+        Measure::WatchedLag
+    } else {
+        Measure::MaxLag
+    }
+}
+
+/// The figures that matter only if the record sizes differ or a run uses compression.
 pub(crate) fn size_measures(points: &[Point]) -> Vec<Measure> {
     let runs = || points.iter().flat_map(|point| &point.runs).map(|run| &run.result);
     let sizes: Vec<String> = runs().map(|run| run.option("record-size")).collect();
