@@ -2,6 +2,7 @@
 
 pub(crate) mod crc;
 pub(crate) mod documents;
+pub(crate) mod emulation;
 pub(crate) mod envelope;
 pub(crate) mod keys;
 pub(crate) mod payload;

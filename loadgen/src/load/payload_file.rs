@@ -17,12 +17,17 @@ pub(crate) enum Delimiter {
     None,
     /// A literal sequence of at least one byte.
     Bytes(Vec<u8>),
+    /// A regular expression, as in kafka-producer-perf-test.
+    Pattern(String),
 }
 
 impl FromStr for Delimiter {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        if let Some(pattern) = text.strip_prefix("regex:") {
+            return Ok(Self::Pattern(pattern.to_owned()));
+        }
         if text == "none" {
             return Ok(Self::None);
         }
@@ -56,6 +61,7 @@ impl std::fmt::Display for Delimiter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::None => f.write_str("none"),
+            Self::Pattern(pattern) => write!(f, "regex:{pattern}"),
             Self::Bytes(bytes) if bytes == b"none" => f.write_str(r"\x6eone"),
             Self::Bytes(bytes) => bytes.escape_ascii().fmt(f),
         }
@@ -108,6 +114,7 @@ impl PayloadFile {
 
 fn split(bytes: &[u8], delimiter: Option<&Delimiter>) -> Result<Vec<Vec<u8>>, String> {
     let mut values = match (delimiter, decode(bytes)) {
+        (Some(Delimiter::Pattern(pattern)), _) => split_pattern(bytes, pattern)?,
         (Some(Delimiter::None), _) => vec![bytes.to_vec()],
         (Some(Delimiter::Bytes(delimiter)), Ok(text)) => split_text(&text, delimiter),
         (Some(Delimiter::Bytes(delimiter)), Err(_)) => split_bytes(bytes, delimiter),
@@ -127,6 +134,28 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
         Some(index) => Err(format!("line {} of the file has a control character", index + 1)),
         None => Ok(text),
     }
+}
+
+fn split_pattern(bytes: &[u8], pattern: &str) -> Result<Vec<Vec<u8>>, String> {
+    let invalid = |why: &dyn std::fmt::Display| {
+        format!(
+            "--payload-delimiter is a regular expression ({why}); for the text itself, write '{}'",
+            regex_lite::escape(pattern)
+        )
+    };
+    let regex = regex_lite::Regex::new(pattern).map_err(|error| invalid(&error))?;
+    if regex.is_match("") {
+        return Err(invalid(&"this one matches empty text"));
+    }
+    let text = text_file::decode_verbatim(bytes)?;
+    let mut values: Vec<&str> = regex.split(&text).collect();
+    if values.len() == 1 {
+        warn_once("the payload file does not contain --payload-delimiter, so it is one value");
+    }
+    if let Some(last) = values.last_mut() {
+        *last = last.trim_end_matches(['\r', '\n']);
+    }
+    Ok(values.into_iter().map(Vec::from).collect())
 }
 
 fn split_bytes(mut rest: &[u8], delimiter: &[u8]) -> Vec<Vec<u8>> {
@@ -252,6 +281,8 @@ mod tests {
         assert_eq!(split_at(b"\xff\r\0\xfe \n\0\xfe", r"\0\xFE"), [b"\xff\r", b" \n"]);
         assert_eq!(split_at(b"\x08\r\n\x08 ", "\n"), [b"\x08\r", b"\x08 "]);
         assert_eq!(split_at(b"\xff\xfea\0\n\0", "none"), [b"\xff\xfea\0\n\0"]);
+        assert_eq!(split_at(b"a||b|c\n", r"regex:\|+"), [b"a", b"b", b"c"]);
+        assert!(split_pattern(b"a|b", "|").unwrap_err().contains(r"'\|'"));
         for malformed in ["", r"\", r"\x1", r"\s+"] {
             assert!(malformed.parse::<Delimiter>().is_err(), "{malformed}");
         }

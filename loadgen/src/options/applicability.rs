@@ -70,6 +70,7 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("scenario", Run, &[]),
     ("workload", Run, &[]),
     ("driver", Run, &[]),
+    ("emulation", Run, &[]),
     ("bootstrap-server", Cluster, &[]),
     ("command-config", Run, &[External]),
     ("topic", Run, &[]),

@@ -1,6 +1,7 @@
 //! The options of a run. They use the names of Kafka's tools where those exist, and scenario files
 //! use the same names.
 
+use crate::load::emulation::Emulation;
 use crate::load::keys::Keys;
 use crate::load::payload::PayloadKind;
 use crate::load::payload_file::{Delimiter, PayloadFile, Values};
@@ -48,6 +49,10 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE", help_heading = "Scenario")]
     #[serde(skip)]
     pub(crate) driver: Option<PathBuf>,
+    /// Set by `loadgen kafka-perf`
+    #[arg(long, hide = true)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) emulation: Option<Emulation>,
 
     /// Bootstrap servers, HOST:PORT[,..]. If omitted, loadgen starts an embedded broker
     #[arg(
@@ -165,8 +170,8 @@ pub(crate) struct Args {
     /// Fraction of records that are tombstones (null values), from 0 to 1
     #[arg(long, default_value_t = 0.0, value_parser = parse_share, value_name = "SHARE", help_heading = "Load")]
     pub(crate) tombstones: f64,
-    /// Value contents: random, text, pool:N (N random values that repeat) or file:PATH, or sample
-    /// orders encoded as json, avro or protobuf
+    /// Value contents: random, text, letters, pool:N (N random values that repeat) or file:PATH, or
+    /// sample orders encoded as json, avro or protobuf
     #[arg(long, default_value = "random", help_heading = "Load")]
     pub(crate) payload: PayloadKind,
     /// Send the values in this file unchanged, in turn: one for each line or pretty-printed JSON
@@ -770,6 +775,7 @@ impl Args {
             );
         }
         self.check_records()?;
+        self.check_emulation()?;
         if self.consume_rate.is_some() && !self.consumer_delay.is_zero() {
             return wrong("--consume-rate and --consumer-delay cannot be used together");
         }

@@ -1,5 +1,10 @@
 //! Translates the arguments of Kafka's performance tools into loadgen's flags.
 
+use crate::load::emulation::{BareValues, Emulation};
+use crate::load::envelope::ENVELOPE_BYTES;
+use crate::load::keys::Keys;
+use crate::load::sizes::Sizes;
+use crate::options::args::Args;
 use crate::options::properties::{Pairs, Translation, pairs_of_file, translate};
 use regex_lite::Regex;
 use std::path::PathBuf;
@@ -37,21 +42,28 @@ pub(crate) struct Connected {
 }
 
 #[derive(clap::Args, Debug)]
+#[command(group(clap::ArgGroup::new("values").required(true)))]
 pub(crate) struct ProducerPerf {
     #[command(flatten)]
     connected: Connected,
     /// Topic to produce to
     #[arg(long)]
-    topic: String,
+    pub(crate) topic: String,
     /// Number of records to produce
     #[arg(long)]
     num_records: u64,
     /// Record size in bytes
-    #[arg(long, conflicts_with = "payload_file", required_unless_present = "payload_file")]
+    #[arg(long, group = "values")]
     record_size: Option<u32>,
-    /// File whose bytes fill the records, and whose line lengths are their sizes
-    #[arg(long)]
+    /// Text file whose values are sent unchanged, in random order
+    #[arg(long, group = "values")]
     payload_file: Option<PathBuf>,
+    /// Regular expression that separates the values of --payload-file [default: a line end]
+    #[arg(long, value_name = "REGEX", allow_hyphen_values = true)]
+    payload_delimiter: Option<String>,
+    /// Send the numbers from 0 as values
+    #[arg(long, group = "values")]
+    pub(crate) payload_monotonic: bool,
     /// Records per second. -1 disables throttling
     #[arg(long, allow_negative_numbers = true)]
     throughput: String,
@@ -134,6 +146,18 @@ pub(crate) struct EndToEndPerf {
     arguments: Vec<String>,
     #[command(flatten)]
     named: NamedEndToEnd,
+    /// Key size in bytes. 0 sends no key
+    #[arg(long, default_value_t = 0, value_name = "BYTES")]
+    record_key_size: u32,
+    /// Number of headers per record
+    #[arg(long, default_value_t = 0, value_name = "N")]
+    num_headers: u32,
+    /// Size of each header's name
+    #[arg(long, default_value_t = 0, value_name = "BYTES")]
+    record_header_key_size: u32,
+    /// Size of each header's value
+    #[arg(long, default_value_t = 0, value_name = "BYTES", allow_negative_numbers = true)]
+    record_header_size: i32,
 }
 
 /// The options by which newer versions of Kafka's tool take the positional arguments.
@@ -208,11 +232,16 @@ impl Connected {
         Ok(pairs)
     }
 
-    /// The flags for the connection and the properties, and the value of `transactional.id`.
-    fn translate(&self) -> Result<(Translation, Option<String>), String> {
+    /// The flags for the connection and the properties, and the value of `transactional.id`. Unset
+    /// properties have the defaults of Kafka 4.
+    fn translate(&self, client_id: &str) -> Result<(Translation, Option<String>), String> {
         let (mut ids, pairs): (Pairs, Pairs) =
             self.pairs()?.into_iter().partition(|(name, _)| name == TRANSACTIONAL_ID);
         let mut to = translate(&pairs)?;
+        to.flags.splice(..0, ["--linger-ms=5".to_owned(), format!("--client-id={client_id}")]);
+        if pairs.iter().all(|(name, _)| name != "enable.idempotence") {
+            to.flags.push("--prefer-idempotence".to_owned());
+        }
         if let Some(path) = &self.command_config {
             to.set("command-config", path.display());
         }
@@ -226,22 +255,64 @@ impl Connected {
     }
 }
 
+impl Args {
+    /// Refuses the options that an emulated load, which a scenario file can repeat, would drop.
+    pub(super) fn check_emulation(&self) -> Result<(), String> {
+        let is_applied = match self.emulation {
+            None => true,
+            Some(Emulation::EndToEnd) => {
+                let clients = (self.producer_count(), self.member_count());
+                clients == (1, 1)
+                    && self.plan().is_none()
+                    && self.agents.is_none()
+                    && !self.is_transactional()
+            }
+            Some(Emulation::Producer(values)) => {
+                let is_resized = matches!(values, BareValues::Sized(bytes) if self.record_size != Sizes::Fixed(bytes.max(ENVELOPE_BYTES as u32)));
+                let is_plain = self.headers == 0 && self.tombstones == 0.0 && self.replay.is_none();
+                self.consumer_count() == 0
+                    && is_plain
+                    && !is_resized
+                    && matches!(self.key, Keys::None | Keys::RoundRobin(_) | Keys::Uniform(_))
+                    && (values == BareValues::File) == self.payload_file.is_some()
+            }
+        };
+        let why = "the load of kafka-perf has fixed clients and records; remove emulation from the scenario file to change them";
+        if is_applied { Ok(()) } else { Err(why.to_owned()) }
+    }
+}
+
 impl ProducerPerf {
+    fn values(&self, to: &mut Translation) {
+        if let Some(path) = &self.payload_file {
+            to.set("payload-file", path.display());
+            match self.payload_delimiter.as_deref() {
+                None | Some("\n" | r"\n") => to.set("payload-delimiter", r"\n"),
+                Some(pattern) => to.set("payload-delimiter", format!("regex:{pattern}")),
+            }
+            return to.set("emulation", Emulation::Producer(BareValues::File));
+        }
+        if self.payload_delimiter.is_some() {
+            to.notes.push("ignoring --payload-delimiter; it applies to --payload-file".into());
+        }
+        // Below its minimum, --record-size is only an upper bound.
+        to.set("record-size", self.record_size.unwrap_or(0).max(ENVELOPE_BYTES as u32));
+        to.flags.extend(self.record_size.map(|_| "--payload=letters".to_owned()));
+        let values =
+            self.record_size.map_or(BareValues::Monotonic(self.warmup_records), BareValues::Sized);
+        to.set("emulation", Emulation::Producer(values));
+    }
+
     pub(crate) fn translate(&self) -> Result<Translation, String> {
         if self.warmup_records >= self.num_records {
             return Err("--num-records must be greater than --warmup-records".to_owned());
         }
-        let (mut to, id_property) = self.connected.translate()?;
+        let (mut to, id_property) = self.connected.translate("perf-producer-client")?;
         to.set("topic", &self.topic);
         to.set("num-records", self.num_records - self.warmup_records);
-        to.set("rate", &self.throughput);
-        if let Some(bytes) = self.record_size {
-            to.set_record_size(bytes.into());
-        }
-        if let Some(path) = &self.payload_file {
-            to.set("payload", format!("file:{}", path.display()));
-            to.set("record-size", format!("file:{}", path.display()));
-        }
+        let is_unthrottled = self.throughput.parse::<f64>().is_ok_and(|rate| rate < 0.0);
+        to.set("rate", if is_unthrottled { "-1" } else { &self.throughput });
+        self.values(&mut to);
         match (self.key_distribution.as_str(), self.record_key_range) {
             ("none", None) => {}
             ("range", Some(keys)) => to.set("key", format!("round-robin:{keys}")),
@@ -280,7 +351,7 @@ impl ProducerPerf {
 
 impl ConsumerPerf {
     pub(crate) fn translate(&self) -> Result<Translation, String> {
-        let (mut to, _) = self.connected.translate()?;
+        let (mut to, _) = self.connected.translate("perf-consumer-client")?;
         to.flags.extend(self.topic.as_ref().map(|topic| format!("--topic={topic}")));
         if let Some(bytes) = self.fetch_size {
             to.set("max-partition-fetch-bytes", bytes);
@@ -332,22 +403,36 @@ impl EndToEndPerf {
             command_config: properties.first().map(PathBuf::from),
             command_property: Vec::new(),
         };
-        let (mut to, _) = connected.translate()?;
+        let (mut to, _) = connected.translate("loadgen")?;
         to.set("topic", topic);
         to.set("num-records", count);
         to.set("acks", acks);
         to.set_record_size(size.into());
+        if self.record_key_size > 0 {
+            // Kafka's tool repeats a random letter.
+            to.set("key", "uniform:26");
+            to.set("key-size", self.record_key_size);
+        }
+        if self.num_headers > 0 {
+            let bytes =
+                self.record_header_key_size.saturating_add_signed(self.record_header_size.max(0));
+            to.set("headers", self.num_headers);
+            to.set("header-size", bytes.saturating_sub("header-0".len() as u32));
+            to.notes.push(
+                "the headers are named header-N, and their values make up the total size".into(),
+            );
+        }
         to.flags.extend(END_TO_END.map(str::to_owned));
         Ok(to)
     }
 }
 
 const TRANSACTIONAL_ID: &str = "transactional.id";
-/// The flags that emulate kafka-e2e-latency. That tool sends each record after it has received the
-/// previous one. loadgen sends on a schedule instead, at a rate low enough that records do not
-/// overlap.
-const END_TO_END: [&str; 6] = [
-    "--rate=200",
+/// The flags that emulate kafka-e2e-latency, whose values repeat one letter.
+const END_TO_END: [&str; 8] = [
+    "--emulation=e2e",
+    "--rate=max",
+    "--compressibility=1",
     "--linger-ms=0",
     "--producers=1",
     "--consumers=1",
@@ -376,6 +461,25 @@ mod tests {
         };
         parse_run(flags.iter().map(Into::into)).map_err(|failure| failure.message)?;
         Ok(flags)
+    }
+
+    #[test]
+    fn producer_has_the_defaults_of_the_java_client() {
+        for (property, expected) in [
+            ("acks=all", (5.0, true)),
+            ("acks=1", (5.0, false)),
+            ("enable.idempotence=false linger.ms=0", (0.0, false)),
+        ] {
+            let line = format!(
+                "producer --topic t --num-records 1 --payload-monotonic --throughput -1.0 \
+                 --producer-props bootstrap.servers=a:1 {property}"
+            );
+            let args = parse_run(flags(&line).unwrap().iter().map(Into::into)).unwrap();
+            assert_eq!((args.linger_ms, args.is_idempotent()), expected, "{property}");
+            let with = |flag: &str| crate::options::flags::with_flags(&args, &[flag.into()]);
+            assert_eq!(with("--rate=5").unwrap().emulation, args.emulation);
+            assert!(with("--consumers=1").is_err(), "consumers cannot verify these records");
+        }
     }
 
     #[test]

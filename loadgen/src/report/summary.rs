@@ -1,5 +1,6 @@
 //! The first screen of every report: the cluster, the load, the verdict and the findings behind it.
 
+use crate::load::emulation::{BareValues, Emulation};
 use crate::numbers::{counted, or_dash, thousands};
 use crate::options::args::default_producers;
 use crate::verdict::error_codes::has_storage_error;
@@ -71,7 +72,7 @@ pub(crate) fn load_line(result: &RunResult) -> String {
         "default" => (
             format!(", {} arrivals", option("arrivals")),
             match option("payload-file").as_str() {
-                "default" => format!("{} B records{keys}", option("record-size")),
+                "default" => format!("{} B records{keys}", record_size(result)),
                 path => format!("values of {path}{keys}"),
             },
         ),
@@ -102,6 +103,15 @@ pub(crate) fn load_line(result: &RunResult) -> String {
             ),
         },
     )
+}
+
+/// The configured size of the values. Those of `kafka-perf` can be smaller than `--record-size`.
+fn record_size(result: &RunResult) -> String {
+    match result.option("emulation").parse() {
+        Ok(Emulation::Producer(BareValues::Sized(bytes))) => bytes.to_string(),
+        Ok(Emulation::Producer(_)) => format!("{:.0}", result.throughput.record_bytes),
+        _ => result.option("record-size"),
+    }
 }
 
 /// The number of producers, and that of the consumers in each group. The options hold them only if

@@ -2,6 +2,8 @@
 //! scripts can switch to loadgen.
 
 use crate::exit::{ExitStatus, Failure};
+use crate::load::emulation::{BareValues, Emulation};
+use crate::load::keys::Keys;
 use crate::options::args::Args;
 use crate::options::flags::parse_run;
 use crate::options::kafka_perf::{KafkaPerfArgs, ProducerPerf, Tool};
@@ -10,6 +12,7 @@ use crate::report::output::Output;
 use crate::run::consumer_perf::{self, MB};
 use crate::run::execute::execute;
 use crate::run::target::Target;
+use crate::run::topics::bootstrap;
 use crate::session::Session;
 use crate::terminal::{print_lines, print_status, status};
 use crate::verdict::result::{LatencyFound, RunResult};
@@ -26,8 +29,17 @@ pub(crate) async fn run(args: KafkaPerfArgs, session: Session) -> Result<ExitSta
     match args.tool {
         Tool::Producer(tool) => produce(&tool, &session).await,
         Tool::E2e(tool) => {
-            let result = measured(&options_of(tool.translate())?, "kafka-perf", &session).await?;
+            let args = options_of(tool.translate())?;
+            let result = measured(&args, "kafka-perf", &session).await?;
             print_lines(&end_to_end_lines(&result.latency.end_to_end));
+            let count = result.latency.end_to_end.count;
+            if result.exit_code == 0 && Some(count) < args.num_records {
+                status!(
+                    "loadgen: the run ended early, because record {count} did not return within {:?}",
+                    args.drain_timeout
+                );
+                return Ok(ExitStatus::Invalid);
+            }
             Ok(ExitStatus::from_code(result.exit_code))
         }
         Tool::Consumer(tool) => {
@@ -40,9 +52,13 @@ pub(crate) async fn run(args: KafkaPerfArgs, session: Session) -> Result<ExitSta
 /// no time at which a given number of records is due.
 async fn produce(tool: &ProducerPerf, session: &Session) -> Result<ExitStatus, Failure> {
     let args = options_of(tool.translate())?;
+    create_topic(&args, &tool.topic).await?;
     let mut warmup = None;
     if tool.warmup_records > 0 {
-        let args = Args { num_records: Some(tool.warmup_records), ..args.clone() };
+        let mut args = Args { num_records: Some(tool.warmup_records), ..args.clone() };
+        if tool.payload_monotonic {
+            args.emulation = Some(Emulation::Producer(BareValues::Monotonic(0)));
+        }
         let result = measured(&args, "kafka-perf-warmup", session).await?;
         let ending = ExitStatus::from_code(result.exit_code);
         if !matches!(ending, ExitStatus::Success | ExitStatus::Invalid) {
@@ -60,6 +76,16 @@ async fn produce(tool: &ProducerPerf, session: &Session) -> Result<ExitStatus, F
         print_lines(&producer_line(&[&result], " steady state"));
     }
     Ok(ExitStatus::from_code(result.exit_code))
+}
+
+/// Creates a missing topic with the broker's defaults, as the Java producer's first request does.
+async fn create_topic(args: &Args, topic: &str) -> Result<(), Failure> {
+    let (mut connection, _) = bootstrap(Target::of(args)?.servers(), &args.client()).await?;
+    if client::describe(&mut connection, topic).await.map_err(Failure::unreachable)?.is_none() {
+        let created = client::create(&mut connection, topic, -1, -1, Vec::new());
+        created.await.map_err(Failure::unreachable)?;
+    }
+    Ok(())
 }
 
 /// Performs one run and writes its full report. Messages go to standard error, because standard
@@ -97,6 +123,21 @@ fn at_combined(latencies: &[&LatencyFound], percentile: f64) -> f64 {
     candidates.filter(|ms| percentile_of(*ms) >= percentile).reduce(f64::min).unwrap_or(0.0)
 }
 
+/// The mean size of a run's values, because Kafka's tool does not count keys. If the values vary,
+/// this assumes that random keys were equally frequent.
+fn value_bytes(run: &RunResult) -> f64 {
+    if let Ok(Emulation::Producer(BareValues::Sized(bytes))) = run.option("emulation").parse() {
+        return f64::from(bytes);
+    }
+    let keys = match run.option("key").parse() {
+        Ok(Keys::RoundRobin(count)) => count.min(run.throughput.acknowledged_records).max(1),
+        Ok(Keys::Uniform(count)) => count,
+        _ => return run.throughput.record_bytes,
+    };
+    let digits = keys + (1..=keys.ilog10()).map(|power| keys - 10u64.pow(power)).sum::<u64>();
+    (run.throughput.record_bytes - digits as f64 / keys as f64).max(0.0)
+}
+
 /// Formats the summary line of kafka-producer-perf-test for these runs together. The text `kind`,
 /// such as " steady state", is inserted after the number of records.
 fn producer_line(runs: &[&RunResult], kind: &str) -> String {
@@ -104,8 +145,7 @@ fn producer_line(runs: &[&RunResult], kind: &str) -> String {
     let latencies: Vec<_> = runs.iter().map(|run| &run.latency.produce).collect();
     let seconds = sum(|run| run.measured_s).max(1e-9);
     let per_s = sum(|run| run.throughput.acknowledged_per_s * run.measured_s) / seconds;
-    let bytes =
-        sum(|run| run.throughput.acknowledged_per_s * run.measured_s * run.throughput.record_bytes);
+    let bytes = sum(|run| run.throughput.acknowledged_per_s * run.measured_s * value_bytes(run));
     let total_ms =
         sum(|run| run.latency.produce.mean_ms.unwrap_or(0.0) * run.latency.produce.count as f64);
     let [p50, p95, p99, p99_9] = [50.0, 95.0, 99.0, 99.9].map(|at| at_combined(&latencies, at));
@@ -132,6 +172,14 @@ fn end_to_end_lines(latency: &LatencyFound) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn megabytes_of_the_producer_exclude_keys() {
+        let mut run = RunResult::example();
+        run.throughput.record_bytes = 11.5;
+        run.options.insert("key".into(), "uniform:20".into());
+        assert!((value_bytes(&run) - 10.0).abs() < 1e-9);
+    }
 
     #[test]
     fn percentiles_of_two_runs_are_weighted_by_their_records() {

@@ -113,10 +113,14 @@ impl Accumulator {
         }
     }
 
-    /// Generates the records that are due, at most `BURST_RECORDS`. Returns the current time, the
+    /// Generates the records that are due, at most `records_max`. Returns the current time, the
     /// due time of the next record (`None` at the end of the schedule) and the number of records
     /// generated.
-    pub(super) fn burst(&mut self, sender: &BatchSender) -> (Nanos, Option<Nanos>, u64) {
+    pub(super) fn burst(
+        &mut self,
+        sender: &BatchSender,
+        records_max: u64,
+    ) -> (Nanos, Option<Nanos>, u64) {
         let producer = &sender.producer;
         let (mut now, mut unix_ms) = (clock::now(), clock::unix_ms());
         let (mut burst, mut bytes_made, mut next_due) = (0, 0u64, None);
@@ -143,7 +147,7 @@ impl Accumulator {
                 self.held_back = true;
                 break;
             }
-            if burst >= BURST_RECORDS {
+            if burst >= records_max {
                 break;
             }
             bytes_made +=

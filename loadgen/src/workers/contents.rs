@@ -1,8 +1,9 @@
 //! Record keys, values and headers, from the seed, a recording or a payload file.
 
 use crate::load::documents::{Format, Order};
+use crate::load::emulation::{BareValues, Emulation};
 use crate::load::envelope::{ENVELOPE_BYTES, Envelope, HEADER, scramble};
-use crate::load::keys::write_number;
+use crate::load::keys::{Keys, write_number};
 use crate::load::payload::PayloadKind;
 use crate::load::payload_file::Values;
 use crate::load::recording::Recorded;
@@ -10,6 +11,7 @@ use crate::load::unit;
 use crate::workers::batch_writer::BatchWriter;
 use crate::workers::producer::Producer;
 use runtime::random::Random;
+use std::io::Write as _;
 use std::sync::Arc;
 
 /// The maximum number of headers per record, excluding the `loadgen` header that can carry the
@@ -34,6 +36,8 @@ pub(super) struct Contents {
     /// incompressible, like the rest of a random value.
     scrambles: bool,
     document: Option<Documents>,
+    /// The values of records without an envelope.
+    bare: Option<BareValues>,
     header_names: Vec<String>,
     header_bytes: usize,
     /// The values of all headers, one after another.
@@ -64,11 +68,16 @@ impl Contents {
             }
             _ => None,
         };
+        let bare = match args.emulation {
+            Some(Emulation::Producer(values)) => Some(values),
+            _ => None,
+        };
         Self {
             random: Random::new(producer.seed ^ ((producer.number as u64 + 1) << 32)),
             keyed: args.has_keys(),
             scrambles: args.scrambles_envelopes(),
-            document,
+            document: document.filter(|_| bare.is_none()),
+            bare,
             header_names: (0..args.headers).map(|number| format!("header-{number}")).collect(),
             header_bytes: args.headers as usize * (args.header_size as usize + HEADER_OVERHEAD),
             header_values: vec![0; args.headers as usize * args.header_size as usize],
@@ -93,6 +102,9 @@ impl Contents {
         unix_ms: i64,
     ) {
         let args = &producer.args;
+        if let Some(values) = self.bare {
+            return self.draw_bare(producer, values, record_index);
+        }
         let bytes = match &args.replay {
             Some(recording) => self.as_recorded(recording.record(number)),
             None => {
@@ -115,6 +127,35 @@ impl Contents {
             Some(bytes) => Some(bytes.max(ENVELOPE_BYTES)),
             None => None,
         };
+    }
+
+    /// Generates a record of kafka-producer-perf-test.
+    fn draw_bare(&mut self, producer: &Producer, values: BareValues, record_index: u64) {
+        let decimal = |out: &mut Vec<u8>, number: u64| {
+            out.clear();
+            write!(out, "{number}").expect("a vector accepts all bytes");
+            out.len()
+        };
+        let key = match producer.args.key {
+            Keys::RoundRobin(count) => Some(record_index % count),
+            Keys::Uniform(count) => Some(self.random.below(count)),
+            _ => None,
+        };
+        self.has_key = key.is_some();
+        if let Some(number) = key {
+            decimal(&mut self.key, number);
+        }
+        self.value_bytes = Some(match values {
+            BareValues::Sized(bytes) => bytes as usize,
+            BareValues::Monotonic(first) => {
+                decimal(&mut self.value, first.wrapping_add(record_index))
+            }
+            BareValues::File => {
+                let all = &producer.args.file_values().expect("the options were checked").all;
+                self.value.clone_from(&all[self.random.below(all.len() as u64) as usize]);
+                self.value.len()
+            }
+        });
     }
 
     /// Sets the key from a recorded record, and returns the recorded value size.
@@ -172,6 +213,13 @@ impl Contents {
         batch: &mut BatchWriter,
         unix_ms: i64,
     ) {
+        if let Some(values) = self.bare {
+            let value = batch.push(unix_ms, self.key(), self.value_bytes, &[]);
+            return match values {
+                BareValues::Sized(_) => producer.payloads.fill(&mut self.cursor, value),
+                _ => value.copy_from_slice(&self.value),
+            };
+        }
         let Some(bytes) = self.value_bytes.filter(|_| self.document.is_none()) else {
             let own = envelope.header_for(self.value_bytes.map(|_| &self.value[..]));
             let value = self.push(producer, Some(&own), batch, unix_ms);

@@ -1,5 +1,6 @@
 //! A producer's main loop: batches the records that are due, sends them and times the responses.
 
+use crate::load::emulation::Emulation;
 use crate::workers::accumulator::{Accumulator, BURST_RECORDS};
 use crate::workers::producer::{Producer, ProducerOutcome};
 use crate::workers::progress::Progress;
@@ -10,6 +11,7 @@ use model::ErrorCode;
 use runtime::clock::{self, Nanos};
 use runtime::{race, spawn, timer};
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
@@ -49,7 +51,10 @@ impl Producer {
         let start = sender.producer.progress.starts_at();
         accumulator.held_back = clock::now() > start;
         timer::sleep_until(start).await;
-        produce(&sender, &mut accumulator).await;
+        match sender.producer.args.emulation {
+            Some(Emulation::EndToEnd) => produce_one_by_one(&sender, &mut accumulator).await,
+            _ => produce(&sender, &mut accumulator).await,
+        }
         sender.flush();
         accumulator.count_unsent(&sender);
         sender.drain().await;
@@ -164,11 +169,29 @@ fn next_tick(now: Nanos) -> Nanos {
     Nanos((now.0 + 1).next_multiple_of(TICK.as_nanos() as u64))
 }
 
+/// Sends each record when the previous one is acknowledged and consumed. It stops early if a record
+/// has not returned within `--drain-timeout`.
+async fn produce_one_by_one(sender: &Rc<BatchSender>, accumulator: &mut Accumulator) {
+    let Producer { args, progress, .. } = &sender.producer;
+    for sent in 1.. {
+        let (now, _, 1) = accumulator.burst(sender, 1) else { return };
+        sender.send_ready(now);
+        accumulator.next_linger_end(sender, now);
+        while progress.acked.load(Relaxed).min(progress.consumed.load(Relaxed)) < sent {
+            if progress.stopping() || clock::now() > now + args.drain_timeout {
+                return;
+            }
+            sender.until_changed_or(next_tick(clock::now())).await;
+            sender.send_ready(clock::now());
+        }
+    }
+}
+
 /// Generates and sends the due records until the schedule ends.
 async fn produce(sender: &Rc<BatchSender>, accumulator: &mut Accumulator) {
     let args = &sender.producer.args;
     loop {
-        let (now, next_due, burst) = accumulator.burst(sender);
+        let (now, next_due, burst) = accumulator.burst(sender, BURST_RECORDS);
         let Some(next_due) = next_due else { break };
         sender.send_ready(now);
         let linger_end = accumulator.next_linger_end(sender, now);

@@ -197,6 +197,22 @@ fn run(args: &[&str], inside: &Path) -> (Option<i32>, String) {
 
 #[test]
 #[ignore = "uses real time: cargo xtask check"]
+fn kafka_perf_producer_sends_the_values_of_a_file_without_a_stamp() {
+    let (dir, broker) = (temporary(), start_broker());
+    std::fs::write(dir.path().join("values"), "one;;two;six").unwrap();
+    let line = "kafka-perf producer --topic t --num-records 50 --throughput -1 --payload-file values \
+                --payload-delimiter ;+ --bootstrap-server";
+    let (_, text) = run(&[&words(line)[..], &[&broker.address]].concat(), dir.path());
+    let mut runs = std::fs::read_dir(dir.path().join("loadgen-results")).expect(&text);
+    let json = std::fs::read(runs.next().unwrap().unwrap().path().join("result.json")).unwrap();
+    let json: Value = serde_json::from_slice(&json).unwrap();
+    assert_eq!(json["throughput"]["record_bytes"], 3.0, "{text}");
+    let [bytes, count] = ["bytes", "count"].map(|name| json["batches"][name].as_u64().unwrap());
+    assert!(bytes - 61 * count <= 50 * 12, "a record has no header: {bytes}");
+}
+
+#[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn kafka_perf_output_matches_kafka_and_its_topic_is_recorded_and_replayed() {
     let (dir, broker) = (temporary(), start_broker());
     let at = ["--bootstrap-server", &broker.address];

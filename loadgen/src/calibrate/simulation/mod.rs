@@ -199,6 +199,15 @@ fn a_falling_rate_or_a_long_linger_time_leaves_no_queue_from_the_warm_up() {
 }
 
 #[test]
+fn emulated_end_to_end_tool_has_one_record_in_flight() {
+    let distant = Scenario { linger: 0.0, ..with(Cluster { round_trip: 0.1, ..plain_cluster() }) };
+    let result = result_of(1, "--emulation e2e --rate max --num-records 20", &distant);
+    let rate = result["throughput"]["acknowledged_per_s"].as_f64().unwrap();
+    assert!((9.0..10.1).contains(&rate), "{rate}");
+    assert_eq!((&result["batches"]["count"], &result["exit_code"]), (&20.into(), &0.into()));
+}
+
+#[test]
 fn duration_starts_when_the_backlog_is_drained_or_has_stopped_shrinking() {
     // The backlog of 120 records takes 6 s to build, and 6 s to drain at 40 records/s.
     for (ratio, consume_rate, agents, expected_s) in
