@@ -96,7 +96,7 @@ fn contradictory_flags_are_refused_by_name() {
 #[test]
 fn time_without_a_unit_means_seconds_and_causes_one_warning() {
     let dir = directory_with_inputs();
-    std::fs::write(dir.path().join("old.toml"), "consumer-delay = 7").unwrap();
+    std::fs::write(dir.path().join("old.toml"), "consumer-delay = 7\nrate = 0.1").unwrap();
     for line in [
         "sweep|--vary|acks=1,all|--assert|e2e.p99<=7",
         "--scenario|old.toml",
@@ -107,7 +107,9 @@ fn time_without_a_unit_means_seconds_and_causes_one_warning() {
         let warnings = text.matches("7 has no unit and means seconds; write 7s").count();
         assert_eq!((code, warnings), (Some(0), 1), "{line}: {text}");
     }
-    assert!(dry_run("--consumer-delay|5", &dir).1.contains("--consumer-delay=5000000us"));
+    assert!(
+        dry_run("--consumer-delay|5|--rate|0.1", &dir).1.contains("--consumer-delay=5000000us")
+    );
 }
 
 #[test]
