@@ -26,9 +26,18 @@ impl Oracle<'_> {
         if cluster.batch_fault != Some(BatchFault::RejectRetriably) {
             self.equal("verification/reordered_by_retry", 0);
         }
-        let zero = "repeated_by_retry duplicated out_of_order damaged unsure_stored aborted_read \
-                    passed_over undelivered";
-        zero.split(' ').for_each(|name| self.equal(&format!("verification/{name}"), 0));
+        for name in [
+            "repeated_by_retry",
+            "duplicated",
+            "out_of_order",
+            "damaged",
+            "unsure_stored",
+            "aborted_read",
+            "passed_over",
+            "undelivered",
+        ] {
+            self.equal(&format!("verification/{name}"), 0);
+        }
         let has_foreign = self.reported("verification/foreign") != 0;
         // Retention and compaction remove foreign records too.
         let is_right =
