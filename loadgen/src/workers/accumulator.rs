@@ -263,7 +263,12 @@ impl Accumulator {
         match partitioner {
             Partitioner::UniformSticky => {
                 if self.uniform.is_due(!queues[self.uniform.slot].open.is_empty()) {
-                    self.uniform.switch(|slot| sender.queued(slot, &queues[slot], now));
+                    // The batch that has just been filled is no sign of a slow leader.
+                    let current = self.uniform.slot;
+                    self.uniform.switch(|slot| {
+                        let batches = sender.queued(slot, &queues[slot], now)?;
+                        Some(batches.saturating_sub(usize::from(slot == current)))
+                    });
                 }
                 self.slot = self.uniform.slot;
             }

@@ -9,12 +9,10 @@ use runtime::random::Random;
 
 /// Chooses the partition of one producer's records, regardless of their keys.
 pub(super) struct UniformSticky {
-    /// The candidates. The current round has drawn the first `drawn` of them.
-    slots: Vec<usize>,
-    drawn: usize,
-    /// The shortest and longest queue at the start of the round, or `None` if no partition was
-    /// available. One scan per round keeps the cost of a switch independent of the partition count.
-    queue_range: Option<(usize, usize)>,
+    candidates: Vec<usize>,
+    /// The partitions that the current round has yet to visit. One scan of the queues per round
+    /// keeps the cost of a switch independent of the partition count.
+    round: Vec<usize>,
     random: Random,
     batch_size: usize,
     /// The current partition, and the estimated batch bytes that it has received since the switch.
@@ -23,12 +21,10 @@ pub(super) struct UniformSticky {
 }
 
 impl UniformSticky {
-    /// Starts on the partition `first`, which is one of `slots`.
-    pub(super) fn new(mut slots: Vec<usize>, first: usize, batch_size: usize, seed: u64) -> Self {
-        let at = slots.iter().position(|slot| *slot == first).expect("`first` is a candidate");
-        slots.swap(0, at);
-        let (queue_range, random) = (Some((0, 0)), Random::new(seed));
-        Self { slots, drawn: 1, queue_range, random, batch_size, slot: first, bytes: 0 }
+    /// Starts on the partition `first`, which is one of the `candidates`.
+    pub(super) fn new(candidates: Vec<usize>, first: usize, batch_size: usize, seed: u64) -> Self {
+        let round = candidates.iter().copied().filter(|slot| *slot != first).collect();
+        Self { candidates, round, random: Random::new(seed), batch_size, slot: first, bytes: 0 }
     }
 
     /// Whether the current partition has had its share. An open batch delays the switch by up to
@@ -40,21 +36,18 @@ impl UniformSticky {
     /// Moves to the next partition. `queued` returns a partition's number of unsent batches, or
     /// `None` if it is unavailable. The longest queue has the weight 1, and each batch less adds 1.
     pub(super) fn switch(&mut self, queued: impl Fn(usize) -> Option<usize>) {
-        self.bytes = 0;
-        loop {
-            if self.drawn == self.slots.len() {
-                let lengths = self.slots.iter().filter_map(|slot| queued(*slot));
-                (self.drawn, self.queue_range) = (0, lengths.clone().min().zip(lengths.max()));
-            }
-            let skipped = self.random.below((self.slots.len() - self.drawn) as u64);
-            self.slots.swap(self.drawn, self.drawn + skipped as usize);
-            (self.slot, self.drawn) = (self.slots[self.drawn], self.drawn + 1);
-            let Some((shortest, longest)) = self.queue_range else { return };
-            let threshold = shortest + self.random.below((longest - shortest + 1) as u64) as usize;
-            if queued(self.slot).is_some_and(|length| length <= threshold) {
-                return;
-            }
+        if self.round.is_empty() {
+            let lengths = self.candidates.iter().filter_map(|slot| queued(*slot));
+            let range = lengths.clone().min().zip(lengths.max());
+            // The shortest queue always takes part, and all do if none is available.
+            self.round.extend(self.candidates.iter().filter(|slot| {
+                let Some((shortest, longest)) = range else { return true };
+                let excess = self.random.below((longest - shortest + 1) as u64) as usize;
+                queued(**slot).is_some_and(|length| length <= shortest + excess)
+            }));
         }
+        let at = self.random.below(self.round.len() as u64) as usize;
+        (self.slot, self.bytes) = (self.round.swap_remove(at), 0);
     }
 }
 
@@ -80,7 +73,11 @@ mod tests {
     fn share_of_a_partition_falls_with_its_queue_and_is_zero_while_it_is_unavailable() {
         let thousands = |queues, switches| choices(queues, switches).map(|n| (n + 500) / 1000);
         assert_eq!(thousands([Some(50), Some(53), Some(51)], 80_000), [40, 10, 30]);
-        assert_eq!(choices([None, Some(0), Some(0)], 100), [0, 50, 50]);
+        assert_eq!(
+            choices([None, Some(0), Some(0)], 101),
+            [1, 50, 50],
+            "the first round visits all"
+        );
         assert_eq!(thousands([None; 3], 3000), [1, 1, 1]);
     }
 

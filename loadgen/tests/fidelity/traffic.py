@@ -45,7 +45,9 @@ class Case(NamedTuple):
 CASES = {
     "full-batches": Case("linger.ms=100", flags="--record-size 1024"),
     "keys": Case("linger.ms=50", flags="--record-size 200 --key uniform:1000"),
-    "slow-broker": Case("linger.ms=20 batch.size=2048", delays_ms=(20, 20, 200)),
+    "slow-broker": Case(
+        "linger.ms=5", rate=2000, flags="--record-size 1024", delays_ms=(10, 10, 200)
+    ),
     "transactions": Case(
         "linger.ms=50 batch.size=4096 isolation.level=read_committed", transaction_ms=500
     ),
