@@ -111,7 +111,12 @@ impl Comparison {
             ExitStatus::Inconclusive => open("some figures are only bounds"),
             _ if is_worse => {
                 let gain = if is_better { "partly better and partly " } else { "" };
-                (format!("B is {gain}worse than A, but not clearly beyond {tolerance}."), None)
+                (
+                    format!(
+                        "B is {gain}worse than A, with no proven regression beyond {tolerance}."
+                    ),
+                    None,
+                )
             }
             _ if is_better => good("B is better than A"),
             _ => good("A and B show no significant difference"),
@@ -164,7 +169,8 @@ impl Comparison {
         };
         let measures = [Measure::Acknowledged, main_latency(&self.points), main_lag(&self.points)];
         let clauses: Vec<String> = measures.into_iter().filter_map(clause).collect();
-        (self.rounds > 0).then(|| format!("B against A: {}.", clauses.join(", ")))
+        (self.rounds > 0)
+            .then(|| format!("Medians of B and A, significant or not: {}.", clauses.join(", ")))
     }
 
     fn notes(&self, differ: &[String]) -> Vec<String> {
