@@ -1,22 +1,11 @@
 //! Parses durations, sizes and points in time as an operator types them.
 
 use model::calendar::format_rfc3339;
-use model::time_text::{duration_ms, point_in_time, sum_of_terms};
+use model::size_text::{Amount, BYTES_OR_BITS, Unit, plain_setting};
+use model::time_text::{duration_ms, point_in_time};
 use runtime::clock;
 use std::time::Duration;
 
-/// `K`, `M` and `G` are missing on purpose: tools disagree on whether they are powers of two.
-const SIZE_UNITS: [(&str, u64); 9] = [
-    ("b", 1),
-    ("kb", 1_000),
-    ("mb", 1_000_000),
-    ("gb", 1_000_000_000),
-    ("tb", 1_000_000_000_000),
-    ("kib", 1 << 10),
-    ("mib", 1 << 20),
-    ("gib", 1 << 30),
-    ("tib", 1 << 40),
-];
 const DURATION_EXPECTED: &str = "expected a duration such as 500ms, 30s, 5m, 1h30m or 7d";
 const SIZE_EXPECTED: &str = "expected a size such as 4096, 512KiB, 100MB or 1GiB";
 
@@ -36,16 +25,21 @@ pub(crate) fn timeout(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_millis(ms.unsigned_abs()))
 }
 
-/// A positive number of bytes, plain or with a unit.
-pub(super) fn bytes(text: &str) -> Result<u64, String> {
-    let with_unit = || size(&text.to_ascii_lowercase()).map(i64::unsigned_abs);
-    let bytes = text.parse().ok().or_else(with_unit);
-    bytes.filter(|bytes| *bytes > 0).ok_or_else(|| SIZE_EXPECTED.to_owned())
+/// Parses an amount of bytes. `K`, `M` and `G` alone are refused, because tools disagree on whether
+/// they are powers of two. A unit such as `Mb` means bytes, and causes a warning.
+fn bytes(text: &str) -> Option<Amount> {
+    let amount = Amount::parse(text).filter(|amount| amount.unit != Unit::DecimalPrefix)?;
+    if amount.unit == Unit::BytesOrBits {
+        crate::view::warn(&format!("{text} is ambiguous and means bytes here; {BYTES_OR_BITS}"));
+    }
+    Some(amount)
 }
 
-/// Bytes per second, with an optional `/s`.
+/// A positive whole number of bytes per second.
 pub(super) fn rate(text: &str) -> Result<u64, String> {
-    bytes(text.strip_suffix("/s").unwrap_or(text))
+    bytes(text).and_then(|amount| amount.whole).filter(|bytes| *bytes > 0).ok_or_else(|| {
+        "expected a size per second in whole bytes, such as 4096, 512KiB, 100MB or 400Mbit/s".into()
+    })
 }
 
 /// Converts a value with a unit into the plain number that a broker expects. The setting's name
@@ -55,7 +49,7 @@ pub(super) fn setting_value(name: &str, value: &str) -> Result<String, String> {
         && value.ends_with(|c: char| c.is_ascii_alphabetic());
     let invalid = |why: &str| format!("{name}={value}: {why}");
     let unit_ms = match name.rsplit('.').next() {
-        _ if !has_unit => return Ok(value.to_owned()),
+        _ if !has_unit => return Ok(plain_setting(name, value)),
         Some("ms") => 1,
         Some("seconds") => 1_000,
         Some("minutes") => 60_000,
@@ -64,9 +58,8 @@ pub(super) fn setting_value(name: &str, value: &str) -> Result<String, String> {
             || name.ends_with(".throttled.rate")
             || name.contains(".bytes") =>
         {
-            let text = value.strip_suffix("/s").unwrap_or(value).to_ascii_lowercase();
-            let bytes = size(&text).ok_or_else(|| invalid(SIZE_EXPECTED))?;
-            return Ok(bytes.to_string());
+            let bytes = bytes(value).and_then(|amount| amount.of_setting(name));
+            return Ok(bytes.ok_or_else(|| invalid(SIZE_EXPECTED))?.to_string());
         }
         _ => return Ok(value.to_owned()),
     };
@@ -94,10 +87,6 @@ pub fn display_seconds(seconds: u64) -> String {
         3600..86_400 => format!("{}h{}m", seconds / 3600, seconds % 3600 / 60),
         _ => format!("{}d{}h", seconds / 86_400, seconds % 86_400 / 3600),
     }
-}
-
-fn size(text: &str) -> Option<i64> {
-    i64::try_from(sum_of_terms(text, &SIZE_UNITS)?).ok()
 }
 
 /// A point in time, as milliseconds since the Unix epoch. A plain number always means milliseconds,
@@ -131,6 +120,9 @@ mod tests {
             ("retention.bytes", "1.5GiB", "1610612736"),
             ("max.message.bytes", "2 MB", "2000000"),
             ("leader.replication.throttled.rate", "10MB/s", "10000000"),
+            ("leader.replication.throttled.rate", "80Mbit/s", "10000000"),
+            ("retention.bytes", "50Mb", "50000000"),
+            ("retention.bytes", "100,000", "100000"),
             ("ssl.key.password", "7d", "7d"),
         ] {
             assert_eq!(setting_value(name, value).as_deref(), Ok(expected), "{name}={value}");
@@ -142,6 +134,7 @@ mod tests {
             ("retention.ms", "99999999999999w"),
             ("retention.ms", "1h-5m"),
             ("retention.bytes", "1G"),
+            ("retention.bytes", "1GB/day"),
             ("log.retention.hours", "90m"),
         ] {
             assert!(setting_value(name, value).is_err(), "{name}={value}");

@@ -37,6 +37,14 @@ fn assert_warns(text: &str, expected: &str) {
 }
 
 #[test]
+fn a_size_may_have_an_unambiguous_unit() {
+    assert_eq!(read("message.max.bytes=2MiB").unwrap().message_max_bytes, 2 << 20);
+    for value in ["2M", "2Mb", "2MB/h", "2TB"] {
+        assert_refused(&format!("message.max.bytes={value}"), "message.max.bytes");
+    }
+}
+
+#[test]
 fn properties_toml_overrides_and_pairs_give_the_same_configuration() {
     let text = format!(
         "{COMBINED}broker.id=2\ncontroller.quorum.bootstrap.servers=weir-1:9093\nlog.dir=/a\n\

@@ -3,6 +3,7 @@
 use crate::settings::{INT_MAX, Kind, SETTINGS, Setting};
 use metadata::group_settings;
 use metadata::kafka_settings::{Class, KAFKA_SETTINGS};
+use model::size_text::plain_setting;
 use model::text::{REDACTED, redacted};
 use properties::{is_setting_name, resolve_placeholders, trim};
 use std::cell::RefCell;
@@ -133,7 +134,9 @@ impl Values {
         }
         let value = match (setting, kafka) {
             _ if value == "-1" && UNSET_BY_MINUS_ONE.contains(&name) => return Ok(()),
-            (Some(setting), _) => setting.read(&self.adjust(setting, value))?,
+            (Some(setting), _) => {
+                setting.read(&self.adjust(setting, &plain_setting(base, value)))?
+            }
             (None, Some(kafka)) if kafka.class == Class::Obeyed => {
                 if group_settings::is_bound(base) && value.parse::<i32>().is_err() {
                     return Err(format!("{name}={value:?} is not a whole number up to {INT_MAX}"));

@@ -21,6 +21,7 @@ pub mod record_batch;
 pub mod record_walk;
 pub mod rest;
 pub mod secret_settings;
+pub mod size_text;
 pub mod text;
 pub mod time_text;
 pub mod topic;

@@ -14,23 +14,25 @@ const DURATION_UNITS: [(&str, u64); 7] = [
     ("w week weeks", 604_800 * SECOND),
 ];
 
-/// The sum of terms such as `1h` and `1.5m`, if it is a whole number. Each unit has a list of
-/// spellings and a factor.
-#[must_use]
-pub fn sum_of_terms(text: &str, units: &[(&str, u64)]) -> Option<u128> {
+/// The exact product of a decimal number such as `1.5` and a factor, if it is a whole number.
+pub(crate) fn whole_product(number: &str, factor: u64) -> Option<u128> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits = format!("{whole}{fraction}");
+    digits.bytes().all(|byte| byte.is_ascii_digit()).then_some(())?;
+    let scaled = digits.parse::<u128>().ok()?.checked_mul(u128::from(factor))?;
+    let divisor = 10u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    scaled.is_multiple_of(divisor).then_some(scaled / divisor)
+}
+
+/// The microseconds in a sum of terms such as `1h` and `1.5m`, if they are a whole number.
+fn sum_of_terms(text: &str) -> Option<u128> {
     let (mut rest, mut sum) = (text.trim(), None::<u128>);
     while !rest.is_empty() {
         let (number, after) = rest.split_at(rest.find(|c: char| c.is_ascii_alphabetic())?);
         let unit_end = after.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(after.len());
         let is_unit = |names: &str| names.split(' ').any(|name| name == &after[..unit_end]);
-        let (_, factor) = units.iter().find(|(names, _)| is_unit(names))?;
-        let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
-        let digits = format!("{whole}{fraction}");
-        digits.bytes().all(|byte| byte.is_ascii_digit()).then_some(())?;
-        let scaled = digits.parse::<u128>().ok()?.checked_mul(u128::from(*factor))?;
-        let divisor = 10u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-        scaled.is_multiple_of(divisor).then_some(())?;
-        sum = Some(sum.unwrap_or(0).checked_add(scaled / divisor)?);
+        let (_, factor) = DURATION_UNITS.iter().find(|(names, _)| is_unit(names))?;
+        sum = Some(sum.unwrap_or(0).checked_add(whole_product(number.trim(), *factor)?)?);
         rest = &after[unit_end..];
     }
     sum
@@ -40,12 +42,12 @@ pub fn sum_of_terms(text: &str, units: &[(&str, u64)]) -> Option<u128> {
 #[must_use]
 pub fn duration_us(text: &str) -> Option<u128> {
     let Some(iso) = text.trim().strip_prefix('P') else {
-        return sum_of_terms(text, &DURATION_UNITS);
+        return sum_of_terms(text);
     };
     // Before the T, an M means months, which have no fixed length.
     let (days, time) = iso.split_once('T').unwrap_or((iso, ""));
     (!days.contains(['M', 'm'])).then_some(())?;
-    sum_of_terms(&format!("{days}{time}").to_ascii_lowercase(), &DURATION_UNITS)
+    sum_of_terms(&format!("{days}{time}").to_ascii_lowercase())
 }
 
 /// As `duration_us`, if the duration is a whole number of milliseconds that fits Kafka's `long`.

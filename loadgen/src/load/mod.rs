@@ -13,6 +13,8 @@ pub(crate) mod schedule;
 pub(crate) mod sizes;
 
 use crate::terminal::warn_once;
+use model::size_text::Amount;
+pub(crate) use model::size_text::number;
 use runtime::random::Random;
 use std::str::FromStr;
 use std::time::Duration;
@@ -79,18 +81,6 @@ impl Zipf {
     }
 }
 
-/// Parses a number with an optional unit: 100k, 1.5M, 2G (powers of 1000), or 64Ki, 1Mi (powers of
-/// 1024).
-pub(crate) fn number(text: &str) -> Option<f64> {
-    let units =
-        [("Ki", 1024.0), ("Mi", 1_048_576.0), ("Gi", 1_073_741_824.0), ("k", 1e3), ("K", 1e3)];
-    let units = units.into_iter().chain([("M", 1e6), ("G", 1e9), ("T", 1e12)]);
-    let found = units.into_iter().find_map(|(unit, by)| Some((text.strip_suffix(unit)?, by)));
-    let (digits, by) = found.unwrap_or((text, 1.0));
-    let value = digits.trim().parse::<f64>().ok()? * by;
-    (value.is_finite() && value >= 0.0).then_some(value)
-}
-
 /// Parses a duration such as 30s, 5m, 500ms or 2h into seconds. A number without a unit means
 /// seconds.
 pub(crate) fn seconds(text: &str) -> Result<f64, String> {
@@ -131,9 +121,9 @@ fn lines_of(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Parses `A..B`.
-fn range(text: &str) -> Option<(f64, f64)> {
+fn range<T>(text: &str, value: fn(&str) -> Option<T>) -> Option<(T, T)> {
     let (from, to) = text.split_once("..")?;
-    Some((number(from)?, number(to)?))
+    Some((value(from)?, value(to)?))
 }
 
 /// Splits `name:rest`. The rest is empty if there is no colon.
@@ -217,14 +207,13 @@ impl FromStr for Rate {
         if ["max", "-1", "0"].contains(&text) {
             return Ok(Self::Max);
         }
-        let bytes = text.strip_suffix("/s").unwrap_or(text).strip_suffix('B');
-        let value = number(bytes.unwrap_or(text)).filter(|rate| (0.001..=1e12).contains(rate));
-        match (value, bytes) {
-            (Some(rate), Some(_)) => Ok(Self::Bytes(rate)),
-            (Some(rate), None) => Ok(Self::Records(rate)),
-            (None, _) => Err("expected records per second (100000 or 100k), bytes per second (50MB), or max for an \
-                unthrottled rate".into()),
+        let expected = "expected records per second (100000 or 100k), bytes per second (50MB or \
+                        400Mbit/s), or max for an unthrottled rate";
+        let rate = Amount::unambiguous(text, expected)?;
+        if !(0.001..=1e12).contains(&rate.value) {
+            return Err(expected.to_owned());
         }
+        Ok(if rate.is_count() { Self::Records(rate.value) } else { Self::Bytes(rate.value) })
     }
 }
 

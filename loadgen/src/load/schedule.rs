@@ -1,9 +1,11 @@
 //! The scheduled send time of each record. The rate profile, the arrival distribution and the seed
 //! fix all times before the run starts.
 
-use super::{kept_as_text, named, number, range, unit};
+use super::{kept_as_text, named, range, unit};
 use crate::load::recording::Recording;
+use crate::terminal::warn_once;
 use clap::ValueEnum;
+use model::size_text::count_per_s;
 use runtime::clock::Nanos;
 use runtime::random::Random;
 use std::str::FromStr;
@@ -33,22 +35,28 @@ impl FromStr for Profile {
         let seconds = |text: &str| crate::load::seconds(text).ok();
         let parsed = match name {
             "constant" if rest.is_empty() => Some(Self::Constant),
-            "ramp" => range(rest).map(|(from, to)| Self::Ramp { from, to }),
+            "ramp" => range(rest, count_per_s).map(|(from, to)| Self::Ramp { from, to }),
             "steps" => {
-                let rates: Option<Vec<f64>> = rest.split(',').map(number).collect();
+                if rest.contains(",00") {
+                    warn_once(&format!(
+                        "--rate-profile {text}: every comma starts a new step; write 100k or \
+                         100_000 for one rate"
+                    ));
+                }
+                let rates: Option<Vec<f64>> = rest.split(',').map(count_per_s).collect();
                 rates.map(Self::Steps)
             }
             "burst" => match rest.split(',').collect::<Vec<_>>()[..] {
                 [base, peak, on, period] => (|| {
                     let (on_s, period_s) = (seconds(on)?, seconds(period)?);
                     let good = on_s > 0.0 && on_s < period_s;
-                    let (base, peak) = (number(base)?, number(peak)?);
+                    let (base, peak) = (count_per_s(base)?, count_per_s(peak)?);
                     good.then_some(Self::Burst { base, peak, on_s, period_s })
                 })(),
                 _ => None,
             },
             "diurnal" => rest.split_once(',').and_then(|(rates, period)| {
-                let (low, high) = range(rates)?;
+                let (low, high) = range(rates, count_per_s)?;
                 let period_s = seconds(period).filter(|period| *period > 0.0)?;
                 Some(Self::Diurnal { low, high, period_s })
             }),

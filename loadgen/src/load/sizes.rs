@@ -36,14 +36,12 @@ pub(crate) enum Sizes {
 }
 
 fn bytes(text: &str) -> Option<u32> {
-    let value = number(text.strip_suffix('B').unwrap_or(text))?;
+    let value = model::size_text::size(text).ok()?.value;
     (value >= f64::from(MIN_BYTES) && value <= f64::from(MAX_BYTES)).then_some(value as u32)
 }
 
 fn bytes_range(text: &str) -> Option<(u32, u32)> {
-    let (from, to) = range(text)?;
-    let (from, to) = (bytes(&from.to_string())?, bytes(&to.to_string())?);
-    (from <= to).then_some((from, to))
+    range(text, bytes).filter(|(from, to)| from <= to)
 }
 
 impl FromStr for Sizes {
@@ -77,7 +75,7 @@ impl FromStr for Sizes {
         };
         parsed.ok_or_else(|| {
             format!(
-                "expected a size in bytes from {MIN_BYTES} to {MAX_BYTES} (such as 1024 or 1Ki), \
+                "expected a size in bytes from {MIN_BYTES} to {MAX_BYTES} (such as 1024, 1kB or 1KiB), \
                  uniform:100..2000, lognormal:MEAN,SIGMA[,MAX], zipf:MIN..MAX,S, \
                  weighted:256=60,1k=30,16k=10 or file:PATH (uses the file's line lengths)"
             )

@@ -9,6 +9,7 @@ use crate::load::recording::Recording;
 use crate::load::schedule::{Arrivals, Plan, Profile};
 use crate::load::sizes::Sizes;
 use crate::load::{Rate, Warmup, number, seconds, warn_without_unit};
+use crate::options::amounts;
 use crate::options::client_security;
 use crate::options::faults::{self, Fault};
 use crate::options::io;
@@ -88,7 +89,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = -1, allow_negative_numbers = true, help_heading = "Cluster")]
     pub(crate) replication_factor: i16,
     /// Configuration of new topics. An existing topic must already have this value
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting, help_heading = "Cluster")]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = amounts::setting, help_heading = "Cluster")]
     pub(crate) topic_config: Vec<String>,
     /// Do not delete the topics and groups that this run created
     #[arg(long, help_heading = "Cluster")]
@@ -100,7 +101,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DIR", help_heading = "Cluster")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Setting for the embedded broker; see `weir serve --help`
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting, help_heading = "Cluster")]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = amounts::setting, help_heading = "Cluster")]
     pub(crate) broker_config: Vec<String>,
     /// I/O back end of loadgen and of the embedded broker. auto uses io_uring and falls back to
     /// epoll where io_uring is denied [default: auto]
@@ -159,13 +160,13 @@ pub(crate) struct Args {
     #[arg(long, default_value = "none", help_heading = "Load")]
     pub(crate) key: Keys,
     /// Key size in bytes
-    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=65_536), help_heading = "Load")]
+    #[arg(long, default_value_t = 16, value_parser = amounts::bytes_in(1..=65_536_u32), help_heading = "Load")]
     pub(crate) key_size: u32,
     /// Number of headers per record
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=32), value_name = "N", help_heading = "Load")]
     pub(crate) headers: u32,
     /// Size of each header value in bytes
-    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(0..=65_536), value_name = "BYTES", help_heading = "Load")]
+    #[arg(long, default_value_t = 16, value_parser = amounts::bytes_in(0..=65_536_u32), value_name = "BYTES", help_heading = "Load")]
     pub(crate) header_size: u32,
     /// Fraction of records that are tombstones (null values), from 0 to 1
     #[arg(long, default_value_t = 0.0, value_parser = parse_share, value_name = "SHARE", help_heading = "Load")]
@@ -256,7 +257,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 1.0, value_parser = parse_linger, help_heading = "Producers")]
     pub(crate) linger_ms: f64,
     /// Batch size in bytes at which a batch is sent
-    #[arg(long, default_value_t = 16_384, value_parser = clap::value_parser!(u32).range(1..=16_777_216), help_heading = "Producers")]
+    #[arg(long, default_value_t = 16_384, value_parser = amounts::bytes_in(1..=16_777_216_u32), help_heading = "Producers")]
     pub(crate) batch_size: u32,
     /// Size that counts towards --batch-size: uncompressed, as in librdkafka, or compressed, which
     /// is estimated as in the Java client
@@ -293,7 +294,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000), help_heading = "Producers")]
     pub(crate) max_in_flight: u32,
     /// Buffer size per producer in bytes. A producer with a full buffer falls behind its schedule
-    #[arg(long, default_value_t = 33_554_432, value_parser = clap::value_parser!(u64).range(1..), help_heading = "Producers")]
+    #[arg(long, default_value_t = 33_554_432, value_parser = amounts::bytes_in(1..=u64::MAX), help_heading = "Producers")]
     pub(crate) buffer_memory: u64,
     /// Close a connection if a request gets no response within this time
     #[arg(long, default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(1..), help_heading = "Producers")]
@@ -328,11 +329,11 @@ pub(crate) struct Args {
     #[serde(serialize_with = "delay_text")]
     pub(crate) consumer_delay: Duration,
     /// Maximum records per second for each consumer, such as 5k. Replaces --consumer-delay
-    #[arg(long, value_parser = parse_count, help_heading = "Consumers")]
+    #[arg(long, value_parser = amounts::records_per_s, help_heading = "Consumers")]
     pub(crate) consume_rate: Option<f64>,
     /// Pause consumers until this many bytes, such as 10GB, have accumulated during the
     /// measurement, then measure how long they take to catch up
-    #[arg(long, default_value_t = 0.0, value_parser = parse_bytes, value_name = "BYTES", help_heading = "Consumers")]
+    #[arg(long, default_value_t = 0.0, value_parser = amounts::bytes, value_name = "BYTES", help_heading = "Consumers")]
     pub(crate) backlog: f64,
     /// Extend the measurement until --backlog is built and this fraction of it, from 0 to 1, is
     /// drained. --duration counts from then
@@ -340,7 +341,7 @@ pub(crate) struct Args {
     pub(crate) backlog_drain_ratio: Option<f64>,
     /// Pause consumers until this many unread bytes, such as 1GB, have left the brokers' disks,
     /// then measure how fast they read them from tiered storage. The topic must be tiered
-    #[arg(long, default_value_t = 0.0, value_parser = parse_bytes, value_name = "BYTES", help_heading = "Consumers")]
+    #[arg(long, default_value_t = 0.0, value_parser = amounts::bytes, value_name = "BYTES", help_heading = "Consumers")]
     pub(crate) cold_backlog: f64,
     /// Group protocol: classic, consumer (KIP-848, broker-side assignment) or share (KIP-932,
     /// per-record acknowledgement)
@@ -369,13 +370,13 @@ pub(crate) struct Args {
     #[arg(long, value_enum, default_value = "read_uncommitted", help_heading = "Consumers")]
     pub(crate) isolation_level: Isolation,
     /// Minimum number of bytes that the broker collects for a fetch response
-    #[arg(long, default_value_t = 1, help_heading = "Consumers")]
+    #[arg(long, default_value_t = 1, value_parser = amounts::whole_bytes::<i32>, help_heading = "Consumers")]
     pub(crate) fetch_min_bytes: i32,
     /// Maximum time that the broker waits for --fetch-min-bytes
     #[arg(long, default_value_t = 500, help_heading = "Consumers")]
     pub(crate) fetch_max_wait_ms: i32,
     /// Maximum bytes per partition in a fetch response
-    #[arg(long, default_value_t = 1_048_576, help_heading = "Consumers")]
+    #[arg(long, default_value_t = 1_048_576, value_parser = amounts::whole_bytes::<i32>, help_heading = "Consumers")]
     pub(crate) max_partition_fetch_bytes: i32,
 
     /// Interval between consumer lag samples
@@ -969,11 +970,6 @@ fn parse_delay(text: &str) -> Result<Duration, String> {
 fn parse_linger(text: &str) -> Result<f64, String> {
     let parsed = text.parse().ok().filter(|ms| (0.0..=60_000.0).contains(ms));
     parsed.ok_or_else(|| "expected milliseconds from 0 to 60000".to_owned())
-}
-
-fn parse_bytes(text: &str) -> Result<f64, String> {
-    let parsed = number(text.strip_suffix('B').unwrap_or(text));
-    parsed.ok_or_else(|| "expected bytes, such as 10GB or 500MB".to_owned())
 }
 
 fn parse_count(text: &str) -> Result<f64, String> {

@@ -112,6 +112,40 @@ mod tests {
     }
 
     #[test]
+    fn every_flag_with_a_size_or_a_rate_reads_the_same_spellings() {
+        let options = |flag: &str, value| {
+            let args =
+                parsed(&format!("--headers=1 --key=sequential --{}", flag.replace('X', value)));
+            args.map(|args| serde_json::to_value(args).unwrap()).map_err(|failure| failure.message)
+        };
+        let sizes = "record-size=X record-size=uniform:X..1MB record-size=zipf:1KB..X,1 key-size=X \
+            header-size=X batch-size=X buffer-memory=X backlog=X fetch-min-bytes=X \
+            max-partition-fetch-bytes=X";
+        let rates = "rate=X consume-rate=X rate-profile=ramp:1..X";
+        for (flags, plain, same, refused) in [
+            (
+                sizes,
+                "64000",
+                "64k 64kB 64KB 64kb 62.5KiB 62.5Ki 64_000 512kbit",
+                "64Kb 64kB/h 6,4kB",
+            ),
+            (rates, "100000", "100k 100K 1e5 100,000 100k/s 6M/min", "100m 1,5k"),
+            ("rate=X", "50000000B", "50MB 50mb 50MB/s 400Mbit/s 400Mbps 180GB/h", "50Mb 0MB"),
+            ("topic-config=segment.bytes=X", "1073741824", "1GiB", ""),
+        ] {
+            for flag in flags.split(' ') {
+                let expected = Ok(options(flag, plain).unwrap());
+                for value in same.split(' ') {
+                    assert_eq!(options(flag, value), expected, "{flag} {value}");
+                }
+                for value in refused.split_whitespace() {
+                    assert!(options(flag, value).is_err(), "{flag} {value}");
+                }
+            }
+        }
+    }
+
+    #[test]
     fn invalid_or_conflicting_options_are_usage_errors() {
         for (bad, named) in [
             ("--rate x", "--rate"),

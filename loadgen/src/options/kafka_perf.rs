@@ -4,6 +4,7 @@ use crate::load::emulation::{BareValues, Emulation};
 use crate::load::envelope::ENVELOPE_BYTES;
 use crate::load::keys::Keys;
 use crate::load::sizes::Sizes;
+use crate::options::amounts::whole_bytes;
 use crate::options::args::Args;
 use crate::options::properties::{Pairs, Translation, pairs_of_file, translate};
 use regex_lite::Regex;
@@ -54,6 +55,7 @@ pub(crate) struct ProducerPerf {
     num_records: u64,
     /// Record size in bytes
     #[arg(long, group = "values")]
+    #[arg(value_parser = whole_bytes::<u32>)]
     record_size: Option<u32>,
     /// Text file whose values are sent unchanged, in random order
     #[arg(long, group = "values")]
@@ -113,7 +115,7 @@ pub(crate) struct ConsumerPerf {
     #[arg(long)]
     pub(crate) from_latest: bool,
     /// Maximum bytes per partition in a fetch response [default: 1048576]
-    #[arg(long)]
+    #[arg(long, value_parser = whole_bytes::<u32>)]
     fetch_size: Option<u32>,
     /// Omit the header line of the result
     #[arg(long)]
@@ -131,7 +133,7 @@ pub(crate) struct ConsumerPerf {
     #[arg(long, default_value = "yyyy-MM-dd HH:mm:ss:SSS", value_name = "PATTERN", value_parser = parse_date_format)]
     pub(crate) date_format: String,
     /// Ignored; the kernel sizes the socket's buffer
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = whole_bytes::<u32>)]
     socket_buffer_size: Option<u32>,
     /// Ignored; accepted for compatibility
     #[arg(long)]
@@ -397,7 +399,7 @@ impl EndToEndPerf {
         let count: u64 =
             records.parse().map_err(|_| format!("{records}: expected a number of records"))?;
         let size: u32 =
-            bytes.parse().map_err(|_| format!("{bytes}: expected a record size in bytes"))?;
+            whole_bytes(bytes).map_err(|_| format!("{bytes}: expected a record size in bytes"))?;
         let connected = Connected {
             bootstrap_server: Some(servers.clone()),
             command_config: properties.first().map(PathBuf::from),

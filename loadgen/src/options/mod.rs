@@ -1,6 +1,7 @@
 //! The options of a run. One definition serves the command line, scenario files and the flags of
 //! derived runs.
 
+mod amounts;
 pub(crate) mod applicability;
 pub(crate) mod args;
 pub(crate) mod client_security;

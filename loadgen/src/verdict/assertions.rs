@@ -15,6 +15,7 @@ enum Unit {
     Milliseconds,
     Percent,
     Count,
+    RecordsPerSecond,
 }
 
 /// An objective: a metric, a comparison and a threshold.
@@ -38,11 +39,11 @@ enum Comparison {
 /// The metrics other than latency percentiles, with their units.
 const METRICS: [(&str, Unit); 18] = [
     ("rate", Unit::Percent),
-    ("throughput", Unit::Count),
-    ("consumed", Unit::Count),
+    ("throughput", Unit::RecordsPerSecond),
+    ("consumed", Unit::RecordsPerSecond),
     ("lag.max", Unit::Count),
     ("lag.end", Unit::Count),
-    ("lag.slope", Unit::Count),
+    ("lag.slope", Unit::RecordsPerSecond),
     ("lag.time.max", Unit::Milliseconds),
     ("group.lag.max", Unit::Count),
     ("group.lag.end", Unit::Count),
@@ -91,11 +92,15 @@ impl FromStr for Assertion {
             Unit::Milliseconds => seconds(&value).ok().map(|seconds| seconds * 1e3),
             Unit::Percent => number(value.strip_suffix('%').unwrap_or(&value)),
             Unit::Count => number(&value),
+            Unit::RecordsPerSecond => model::size_text::count_per_s(&value),
         };
         let wanted = wanted.ok_or_else(|| match unit {
             Unit::Milliseconds => format!("{value:?}: expected a duration, such as 25ms or 1.5s"),
             Unit::Percent => format!("{value:?}: expected a percentage, such as 99%"),
             Unit::Count => format!("{value:?}: expected a number, such as 0 or 100k"),
+            Unit::RecordsPerSecond => {
+                format!("{value:?}: expected a number of records per second, such as 100k")
+            }
         })?;
         if unit == Unit::Milliseconds {
             warn_without_unit(&format!("--assert {compact}"), &value, "ms");

@@ -1,6 +1,7 @@
 //! The kinds of quota, and their values as an operator types and reads them.
 
 use crate::units;
+use model::size_text::{Amount, Unit};
 use serde_json::{Value, json};
 
 /// A key of Kafka's client quotas.
@@ -51,25 +52,30 @@ impl Kind {
 
     /// Kafka stores every quota as a double, but accepts only whole byte and connection rates.
     fn value(self, text: &str) -> Result<f64, String> {
-        let number = |unit: &str| {
-            let number = text.strip_suffix(unit).unwrap_or(text).parse::<f64>().ok();
-            number.filter(|number| number.is_finite() && *number > 0.0)
-        };
+        let plain =
+            |text| Amount::parse(text).filter(|one| one.unit == Unit::Plain && one.value > 0.0);
+        let per_s = plain(text).map(|one| one.value);
         let is_whole = |number: &f64, max: f64| number.fract() == 0.0 && *number <= max;
         let (value, expected) = match self {
             Self::Produce | Self::Fetch => {
                 let bytes = units::rate(text).ok().map(|bytes| bytes as f64);
                 (
-                    bytes.or_else(|| number("/s")).filter(|one| is_whole(one, i64::MAX as f64)),
+                    bytes.or(per_s).filter(|one| is_whole(one, i64::MAX as f64)),
                     "a positive whole number of bytes per second, such as 1048576, 500kB or 10MiB",
                 )
             }
-            Self::Request => (number("%"), "a positive percentage of one thread, such as 50"),
+            Self::Request => {
+                let percent = plain(text.strip_suffix('%').unwrap_or(text));
+                (
+                    percent.filter(|one| one.period_s.is_none()).map(|one| one.value),
+                    "a positive percentage of one thread, such as 50",
+                )
+            }
             Self::ControllerMutation => {
-                (number("/s"), "a positive number of partitions per second, such as 10 or 0.5")
+                (per_s, "a positive number of partitions per second, such as 10 or 0.5")
             }
             Self::ConnectionRate => (
-                number("/s").filter(|one| is_whole(one, i32::MAX.into())),
+                per_s.filter(|one| is_whole(one, i32::MAX.into())),
                 "a whole number of connections per second from 1 to 2147483647",
             ),
         };

@@ -4,7 +4,7 @@ use super::catalog::Catalog;
 use super::estimate::{Estimate, TargetRate};
 use super::units::{
     above_zero, at_least_one, bytes, duration_of, duration_s, duration_with_unit, fraction, growth,
-    months, not_negative, objective, share,
+    months, not_negative, objective, records_per_s, share,
 };
 use super::usage::Software;
 use crate::load::seconds;
@@ -133,7 +133,7 @@ pub(crate) struct PlanArgs {
     #[arg(long, help_heading = "Measurement")]
     pub(super) measure: bool,
     /// Highest rate to measure, in records per second
-    #[arg(long, value_parser = at_least_one, value_name = "RATE", help_heading = "Measurement")]
+    #[arg(long, value_parser = records_per_s, value_name = "RATE", help_heading = "Measurement")]
     pub(super) max_rate: Option<f64>,
     /// Maximum number of runs that warm up an external cluster until its CPU per record is level
     #[arg(long, default_value_t = 12, value_name = "N")]

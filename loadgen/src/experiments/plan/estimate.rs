@@ -1,6 +1,6 @@
 //! Uncertain inputs: a forecast with its lowest, most likely and highest value.
 
-use super::units::{count, per_period, with_byte_unit};
+use model::size_text::{Amount, Unit, number};
 use std::fmt;
 use std::str::FromStr;
 
@@ -50,7 +50,7 @@ impl FromStr for Estimate {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        Self::parse(text, |part| count(part.trim_end_matches('x'))).ok_or_else(|| {
+        Self::parse(text, |part| number(part.trim_end_matches('x'))).ok_or_else(|| {
             "expected a number above 0, such as 2, or LOW..MIDDLE..HIGH, such as 1.5..2..3".into()
         })
     }
@@ -83,21 +83,16 @@ impl FromStr for TargetRate {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // A period after the last value of a range applies to the values without one.
-        let last_s = text.rsplit("..").next().and_then(per_period).map_or(1.0, |last| last.1);
-        let rates = |amount: fn(&str) -> Option<f64>| {
-            Estimate::parse(text, |part| {
-                let (text, period_s) = per_period(part)?;
-                Some(amount(text)? / if text == part { last_s } else { period_s })
-            })
-        };
-        let parsed =
-            rates(with_byte_unit).map(Self::Bytes).or_else(|| rates(count).map(Self::Records));
-        parsed.ok_or_else(|| {
-            "expected records per second (50k), bytes (50MB/s, 400Mbit/s, 4TB/day), or LOW..MIDDLE..HIGH with \
-             the unit on each value (40MB..50MB..80MB)"
-                .to_owned()
-        })
+        let expected = "expected records per second (50k), bytes (50MB/s, 400Mbit/s, 4TB/day), or \
+                        LOW..MIDDLE..HIGH with the unit on each value (40MB..50MB..80MB)";
+        let last = Amount::unambiguous(text.split("..").last().unwrap_or(text), expected)?;
+        let rates = Estimate::parse(text, |part| {
+            let rate = Amount::parse(part).filter(|rate| rate.unit != Unit::BytesOrBits)?;
+            // A period after the last value of a range applies to the values without one.
+            let period_s = last.period_s.filter(|_| rate.period_s.is_none()).unwrap_or(1.0);
+            (rate.is_count() == last.is_count()).then_some(rate.value / period_s)
+        });
+        Ok(rates.map(if last.is_count() { Self::Records } else { Self::Bytes }).ok_or(expected)?)
     }
 }
 

@@ -1,56 +1,24 @@
 //! Parses the amounts that describe a workload and its hardware, as people write them.
 
 use crate::load::{lacks_unit, number, seconds, warn_without_unit};
+use model::size_text::{Amount, count_per_s, period_s};
 
-/// Parses a number that may have a prefix such as `k`, and separators between groups of three digits.
-pub(super) fn count(text: &str) -> Option<f64> {
-    let mut groups = text.trim().split([',', '_']);
-    let first = groups.next()?;
-    let is_group = |group: &str| {
-        !first.starts_with('0')
-            && !first.contains('.')
-            && group.bytes().take_while(u8::is_ascii_digit).count() == 3
-    };
-    number(&text.trim().replace([',', '_'], "")).filter(|_| groups.all(is_group))
-}
-
-/// Splits a rate into its amount and the seconds of its period, as in `2TB/day`.
-pub(super) fn per_period(text: &str) -> Option<(&str, f64)> {
-    match text.split_once('/') {
-        Some((amount, unit)) => Some((amount, duration_s(&format!("1{}", unit.trim())).ok()?)),
-        None => Some((text, 1.0)),
-    }
-}
-
-/// Parses an amount with a unit of bytes or bits into bytes. `Mb` could mean either, and is refused.
-pub(super) fn with_byte_unit(text: &str) -> Option<f64> {
-    let digits = text.trim().trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit = &text.trim()[digits.len()..];
-    let endings = [("Bps", 1.0), ("bps", 0.125), ("bit", 0.125), ("bytes", 1.0), ("B", 1.0)];
-    let lowercase = unit.bytes().all(|byte| byte.is_ascii_lowercase()).then_some(("b", 1.0));
-    let mut endings = endings.into_iter().chain(lowercase);
-    let (prefix, factor) = endings.find_map(|(end, by)| Some((unit.strip_suffix(end)?, by)))?;
-    let prefix = prefix.to_ascii_lowercase();
-    let (letter, base) = prefix.strip_suffix('i').map_or((&*prefix, 1000_f64), |one| (one, 1024.0));
-    let power = ["", "k", "m", "g", "t", "p"].iter().position(|known| *known == letter)?;
-    Some(count(digits)? * base.powi(power as i32) * factor)
-}
-
+/// Parses bytes, or bytes per second.
 pub(super) fn bytes(text: &str) -> Result<f64, String> {
-    let amount = |text| count(text).or_else(|| with_byte_unit(text));
-    let found = per_period(text).and_then(|(text, period_s)| Some(amount(text)? / period_s));
-    found.filter(|bytes| *bytes > 0.0).ok_or_else(|| {
-        "expected an amount above 0, such as 1.5TB, 64MiB, 300MB/s or 10Gbit/s; write B for bytes \
-         and bit for bits"
-            .to_owned()
-    })
+    let expected = "expected an amount above 0, such as 1.5TB, 64MiB, 300MB/s or 10Gbit/s";
+    let bytes = Amount::unambiguous(text, expected)?.value;
+    if bytes > 0.0 { Ok(bytes) } else { Err(expected.to_owned()) }
+}
+
+pub(super) fn records_per_s(text: &str) -> Result<f64, String> {
+    count_per_s(text).filter(|rate| *rate >= 1.0).map_or_else(|| at_least_one(text), Ok)
 }
 
 /// Parses a number that satisfies `is_allowed`, or explains what was `expected`.
 fn bounded(text: &str, is_allowed: fn(f64) -> bool, expected: &str) -> Result<f64, String> {
-    let percent = || Some(count(text.strip_suffix('%')?)? / 100.0);
+    let percent = || Some(number(text.strip_suffix('%')?)? / 100.0);
     let hint = if text.contains(',') { ", with a point before the decimals" } else { "" };
-    let found = count(text).or_else(percent).filter(|value| is_allowed(*value));
+    let found = number(text).or_else(percent).filter(|value| is_allowed(*value));
     found.ok_or_else(|| format!("expected {expected}{hint}"))
 }
 
@@ -109,20 +77,8 @@ pub(super) fn duration_of(
 
 /// Parses a duration into seconds. It can be longer than any run, because retention can be years.
 pub(super) fn duration_s(text: &str) -> Result<f64, String> {
-    let units = [
-        ("y year years", 365.0 * 86_400.0),
-        ("mo month months", 730.0 * 3600.0),
-        ("d D Day Days", 86_400.0),
-        ("h H", 3600.0),
-        ("s", 1.0),
-    ];
-    let in_unit = |(names, factor): (&str, f64)| {
-        names.split(' ').find_map(|name| Some(count(text.strip_suffix(name)?)? * factor))
-    };
-    let found = units.into_iter().find_map(in_unit).or_else(|| seconds(text).ok());
-    let found = found.or_else(|| Some(model::time_text::duration_us(text)? as f64 / 1e6));
-    found
-        .filter(|seconds| *seconds > 0.0 && *seconds <= 1e10)
+    period_s(text)
+        .or_else(|| seconds(text).ok().filter(|seconds| *seconds > 0.0))
         .ok_or_else(|| "expected a duration above 0, such as 90m, 24h, 7d or 1y".to_owned())
 }
 

@@ -126,7 +126,9 @@ impl SearchArgs {
 }
 
 fn rate(text: &str) -> Result<f64, String> {
-    number(text).filter(|rate| *rate >= 1.0).ok_or_else(|| "expected records per second".to_owned())
+    model::size_text::count_per_s(text)
+        .filter(|rate| *rate >= 1.0)
+        .ok_or_else(|| "expected records per second".to_owned())
 }
 
 fn percent(text: &str) -> Result<f64, String> {
