@@ -41,6 +41,8 @@ const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 pub struct Connection {
     /// The underlying stream, for callers that frame their own requests.
     pub socket: Rc<Stream>,
+    /// The HOST:PORT of the broker, whose host an IAM signature covers.
+    address: Box<str>,
     versions: BTreeMap<i16, (i16, i16)>,
     settings: Settings,
     correlation_id: i32,
@@ -106,6 +108,7 @@ impl Connection {
         let mut pool = ReceivePool::new(RECEIVE_CHUNK_BYTES, 4);
         let mut connection = Self {
             socket: Rc::new(stream),
+            address: address.into(),
             versions: BTreeMap::new(),
             settings: settings.clone(),
             correlation_id: 0,
@@ -137,25 +140,34 @@ impl Connection {
     async fn start_session(&mut self) -> Result<(), ClientError> {
         let Some(sasl) = self.settings.security.sasl() else { return Ok(()) };
         let (mechanism, known) = (sasl.mechanism, &sasl.source);
-        let credentials = match known {
-            CredentialSource::Fixed(credentials) => credentials.clone(),
-            CredentialSource::Bearer(tokens) => Credentials::Bearer {
-                token: tokens.token().await.map_err(|why| ErrorKind::Credentials.with(why))?,
-                extensions: tokens.extensions.clone(),
-            },
+        let unusable = |why| ErrorKind::Credentials.with(why);
+        let (credentials, secrets) = match known {
+            CredentialSource::Fixed(credentials) => (credentials.clone(), Vec::new()),
+            CredentialSource::Bearer(tokens) => {
+                let token = tokens.token().await.map_err(unusable)?;
+                (Credentials::Bearer { token, extensions: tokens.extensions.clone() }, Vec::new())
+            }
+            CredentialSource::MskIam(iam) => {
+                iam.credentials(mechanism, &self.address).await.map_err(unusable)?
+            }
         };
         let authenticated = self.authenticate(mechanism, credentials).await;
         self.reauthenticate_at = self.renew_at;
-        if let (CredentialSource::Bearer(tokens), Err(why)) = (known, &authenticated)
-            && why.code() == Some(ErrorCode::SaslAuthenticationFailed)
-        {
-            tokens.cache.on_rejected();
-            return Err(why
-                .clone()
-                .context(mechanism)
-                .followed_by("; the broker's log has the reason"));
-        }
-        authenticated.map_err(|why| why.context(mechanism))
+        let Err(why) = authenticated else { return Ok(()) };
+        let is_rejected = why.code() == Some(ErrorCode::SaslAuthenticationFailed);
+        let remedy = match known {
+            CredentialSource::Bearer(tokens) if is_rejected => {
+                tokens.cache.on_rejected();
+                "; the broker's log has the reason"
+            }
+            CredentialSource::MskIam(iam) if is_rejected => {
+                iam.cache.on_rejected();
+                "; check the AWS credentials, and that their policy allows kafka-cluster:Connect"
+            }
+            _ => "",
+        };
+        let message = properties::hide(&why.to_string(), &secrets);
+        Err(why.kind().with(format!("{mechanism}: {message}{remedy}")))
     }
 
     /// Renews the SASL session if that is due. A caller that frames its own requests calls this

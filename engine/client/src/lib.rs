@@ -16,6 +16,7 @@ mod jaas_file;
 mod leaders;
 mod member;
 mod membership;
+mod msk_iam;
 mod partitioner;
 mod reader;
 mod records;

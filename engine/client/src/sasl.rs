@@ -1,5 +1,5 @@
-//! The client side of the SASL mechanisms PLAIN, SCRAM (RFC 5802) and OAUTHBEARER (RFC 7628). This
-//! module builds and checks messages, and does no I/O.
+//! The client side of the SASL mechanisms PLAIN, SCRAM (RFC 5802), OAUTHBEARER (RFC 7628) and
+//! `AWS_MSK_IAM`. This module builds and checks messages, and does no I/O.
 
 use auth::scram::{Hash, ITERATIONS, attribute, escaped};
 use base64::Engine as _;
@@ -28,13 +28,17 @@ pub(crate) enum Credentials {
         token: String,
         extensions: Vec<(String, String)>,
     },
+    /// The signed request of `AWS_MSK_IAM`.
+    MskIam {
+        payload: String,
+    },
 }
 
 impl Credentials {
     pub(crate) fn username(&self) -> &str {
         match self {
             Self::Plain { username, .. } | Self::Scram { username, .. } => username,
-            Self::Bearer { .. } => "",
+            Self::Bearer { .. } | Self::MskIam { .. } => "",
         }
     }
 }
@@ -77,6 +81,7 @@ impl Exchange {
             Credentials::Plain { username, password } => {
                 format!("\0{username}\0{password}").into_bytes()
             }
+            Credentials::MskIam { payload } => payload.clone().into_bytes(),
             Credentials::Scram { .. } => format!("n,,{}", self.client_first_bare()).into_bytes(),
             Credentials::Bearer { token, extensions } => {
                 let extensions: String =
@@ -93,7 +98,7 @@ impl Exchange {
     pub(crate) fn respond(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
         let text = String::from_utf8_lossy(challenge).into_owned();
         match &self.credentials {
-            Credentials::Plain { .. } => Ok(None),
+            Credentials::Plain { .. } | Credentials::MskIam { .. } => Ok(None),
             Credentials::Bearer { .. } if matches!(self.step, Step::Rejected) => {
                 Err("the broker rejected the token".to_owned())
             }

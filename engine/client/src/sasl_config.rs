@@ -2,6 +2,7 @@
 
 use crate::client_file::Properties;
 use crate::jaas_file::jaas_section;
+use crate::msk_iam::{self, MskIam, names_handler};
 use crate::sasl::Credentials;
 use crate::tokens::{TOKEN_URL, Tokens};
 use auth::jaas::Login;
@@ -9,7 +10,7 @@ use auth::scram::Hash;
 use std::collections::BTreeMap;
 
 pub(crate) const JAAS_CONFIG: &str = "sasl.jaas.config";
-const MECHANISMS: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER";
+const MECHANISMS: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM";
 
 /// The SASL mechanism and the credentials of a client.
 pub(crate) struct SaslConfig {
@@ -19,10 +20,11 @@ pub(crate) struct SaslConfig {
     pub(crate) jaas: Option<Login>,
 }
 
-/// The source of SASL credentials: fixed ones, or OAUTHBEARER tokens that expire.
+/// The source of SASL credentials: fixed ones, OAUTHBEARER tokens that expire, or AWS signatures.
 pub(crate) enum CredentialSource {
     Fixed(Credentials),
     Bearer(Tokens),
+    MskIam(Box<MskIam>),
 }
 
 impl SaslConfig {
@@ -63,7 +65,12 @@ fn source_of(
             is_delegation_token: login.options.get("tokenauth").is_some_and(|text| text == "true"),
         }))
     };
+    let iam = || MskIam::of(jaas, properties).map(|iam| CredentialSource::MskIam(Box::new(iam)));
+    let has_iam_tokens = properties.get(TOKEN_URL).is_none_or(String::is_empty)
+        && properties.keys().any(|name| names_handler(properties, name));
     Ok(match mechanism {
+        msk_iam::MECHANISM => (msk_iam::MECHANISM, iam()?),
+        "OAUTHBEARER" if has_iam_tokens => ("OAUTHBEARER", iam()?),
         "PLAIN" => {
             let login = jaas.ok_or_else(absent)?;
             let (username, password) = (login.option("username")?, login.option("password")?);

@@ -4,6 +4,7 @@
 use crate::client_file::{BOOTSTRAP_SETTINGS, normalize, read_client_file, unused};
 use crate::credential_reload::CredentialReloader;
 use crate::identity_provider::with_jvm_truststore;
+use crate::msk_iam::names_handler;
 use crate::sasl_config::{CredentialSource, SaslConfig, jaas_entry};
 use http::HttpRequest;
 use http::proxy::Proxies;
@@ -84,10 +85,13 @@ impl CommandConfig {
 
     fn build(path: &str, entries: Vec<properties::Entry>, is_file: bool) -> Result<Self, String> {
         let named = |why: String| format!("{path}: {why}");
-        let unused = unused(&entries);
+        let mut unused = unused(&entries);
         let (mut settings, provided) = normalize(entries).map_err(named)?;
         let mut security =
             Security::of(&settings).map_err(|why| named(properties::hide(&why, &provided)))?;
+        if security.sasl().is_some_and(|sasl| matches!(sasl.source, CredentialSource::MskIam(_))) {
+            unused.retain(|name| !names_handler(&settings, name));
+        }
         if is_file && (security.tls.is_some() || security.initial_sasl.is_some()) {
             let (tls, sasl) = (security.tls.clone(), security.sasl());
             security.reloader = Some(CredentialReloader::new(path, &settings, tls, sasl));
@@ -183,6 +187,7 @@ impl Security {
                 format!("User:{}", credentials.username())
             }
             Some(CredentialSource::Bearer(_)) => "the token's user".to_owned(),
+            Some(CredentialSource::MskIam(_)) => "the IAM identity".to_owned(),
             None if self.tls.is_some() => "the certificate's user".to_owned(),
             None => "User:ANONYMOUS".to_owned(),
         }

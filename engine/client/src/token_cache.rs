@@ -1,4 +1,5 @@
-//! Shares one OAUTHBEARER token among all connections and threads of a client, and renews it.
+//! Shares one OAUTHBEARER token or AWS access key among all connections and threads of a client,
+//! and renews it.
 //!
 //! A renewal runs in a task of its own, so a request that times out does not cancel it. The lock
 //! is never held during I/O.
@@ -22,17 +23,17 @@ const BACKOFF_MAX: Duration = Duration::from_secs(10);
 const REJECTED_AGE_MIN: Duration = Duration::from_secs(5);
 
 /// A token and the time for which it is valid.
-pub(crate) struct Issued {
-    pub(crate) token: String,
+pub(crate) struct Issued<T = String> {
+    pub(crate) token: T,
     pub(crate) lifetime: Duration,
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct TokenCache(Arc<Mutex<State>>);
+pub(crate) struct TokenCache<T = String>(Arc<Mutex<State<T>>>);
 
 #[derive(Default)]
-struct State {
-    token: String,
+struct State<T> {
+    token: T,
     received_at: Nanos,
     expires_at: Nanos,
     /// The start of the next renewal, or of the next attempt after a failure.
@@ -44,16 +45,16 @@ struct State {
 }
 
 /// Marks a renewal as finished, also if its task is dropped with its runtime.
-struct Renewal(TokenCache);
+struct Renewal<T>(TokenCache<T>);
 
-impl Drop for Renewal {
+impl<T> Drop for Renewal<T> {
     fn drop(&mut self) {
         self.0.state().renewing_until = Nanos(0);
     }
 }
 
-impl State {
-    fn record(&mut self, result: Result<Issued, String>, now: Nanos) {
+impl<T> State<T> {
+    fn record(&mut self, result: Result<Issued<T>, String>, now: Nanos) {
         match result {
             Ok(Issued { token, lifetime }) => {
                 (self.token, self.received_at, self.failure) = (token, now, None);
@@ -69,15 +70,16 @@ impl State {
     }
 }
 
-impl TokenCache {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl<T> TokenCache<T> {
+    fn state(&self) -> MutexGuard<'_, State<T>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns a valid token. If one is due, `fetch` gets it; until then the old one serves.
-    pub(crate) async fn get<F>(&self, fetch: impl Fn() -> F) -> Result<String, String>
+    pub(crate) async fn get<F>(&self, fetch: impl Fn() -> F) -> Result<T, String>
     where
-        F: Future<Output = Result<Issued, String>> + 'static,
+        T: Clone + 'static,
+        F: Future<Output = Result<Issued<T>, String>> + 'static,
     {
         let patient_until = clock::now() + RENEWAL_WAIT;
         loop {
@@ -109,11 +111,6 @@ impl TokenCache {
         }
     }
 
-    /// The latest token, even if its lifetime is over.
-    pub(crate) fn last_token(&self) -> Option<String> {
-        Some(self.state().token.clone()).filter(|token| !token.is_empty())
-    }
-
     /// Why the last renewal failed, if it did.
     pub(crate) fn failure(&self) -> Option<String> {
         self.state().failure.as_ref().map(|(why, _)| why.clone())
@@ -125,6 +122,13 @@ impl TokenCache {
         if state.failure.is_none() {
             state.renew_at = state.renew_at.min(state.received_at + REJECTED_AGE_MIN);
         }
+    }
+}
+
+impl TokenCache {
+    /// The latest token, even if its lifetime is over.
+    pub(crate) fn last_token(&self) -> Option<String> {
+        Some(self.state().token.clone()).filter(|token| !token.is_empty())
     }
 }
 

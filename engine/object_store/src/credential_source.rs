@@ -14,7 +14,7 @@ pub(crate) const KEY_SETTINGS: [&str; 3] = [
     "weir.remote.storage.secret.access.key",
     "weir.remote.storage.session.token",
 ];
-const KEY_VARIABLES: [&str; 3] =
+pub(crate) const KEY_VARIABLES: [&str; 3] =
     ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
 const TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
@@ -83,7 +83,7 @@ fn automatic(env: Lookup<'_>, region: &str) -> Result<Source, String> {
     Ok(container(env)?.unwrap_or(Source::Missing))
 }
 
-fn fixed(lookup: Lookup<'_>, names: [&str; 3]) -> Result<Option<Source>, String> {
+pub(crate) fn fixed(lookup: Lookup<'_>, names: [&str; 3]) -> Result<Option<Source>, String> {
     let [id_name, secret_name, token_name] = names;
     let key = match names.map(lookup) {
         [None, None, None] => return Ok(None),
@@ -102,7 +102,7 @@ fn fixed(lookup: Lookup<'_>, names: [&str; 3]) -> Result<Option<Source>, String>
     Ok(Some(Source::Fixed(key)))
 }
 
-fn web_identity(env: Lookup<'_>, region: &str) -> Result<Option<Source>, String> {
+pub(crate) fn web_identity(env: Lookup<'_>, region: &str) -> Result<Option<Source>, String> {
     let Some(token_file) = env(TOKEN_FILE) else { return Ok(None) };
     let arn = env("AWS_ROLE_ARN")
         .ok_or_else(|| format!("{TOKEN_FILE} needs a role; set AWS_ROLE_ARN"))?;
@@ -113,7 +113,7 @@ fn web_identity(env: Lookup<'_>, region: &str) -> Result<Option<Source>, String>
     Ok(Some(Source::Role(endpoint, role)))
 }
 
-fn container(env: Lookup<'_>) -> Result<Option<Source>, String> {
+pub(crate) fn container(env: Lookup<'_>) -> Result<Option<Source>, String> {
     let endpoint = match (env(RELATIVE_URI), env(FULL_URI)) {
         (Some(path), _) => {
             let url = format!("http://{}/{}", CONTAINER_HOSTS[0], path.trim_start_matches('/'));
@@ -134,7 +134,7 @@ fn container(env: Lookup<'_>) -> Result<Option<Source>, String> {
     Ok(Some(Source::Role(endpoint, Role::Container { token, token_file })))
 }
 
-fn instance(env: Lookup<'_>) -> Result<Option<Source>, String> {
+pub(crate) fn instance(env: Lookup<'_>) -> Result<Option<Source>, String> {
     if env("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         return Ok(None);
     }

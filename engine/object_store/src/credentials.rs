@@ -9,6 +9,7 @@ use crate::rejection::as_name;
 use crate::signing::{AccessKey, is_token, query_of};
 use crate::store::Store;
 use crate::xml::Document;
+use http::Url;
 use http::client::{Client, Request};
 use http::proxy::Proxies;
 use model::calendar::parse_iso8601;
@@ -20,6 +21,7 @@ use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
+use transport::ServiceTls;
 
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 /// The shortest time between two requests to a credential service.
@@ -49,22 +51,12 @@ pub(crate) struct Renewal {
 
 impl Credentials {
     pub(crate) fn new(source: &Source, store: &Store, proxies: &Proxies) -> Self {
-        // The agents of a container and of an instance issue credentials to any caller.
-        let is_remote = matches!(source, Source::Role(_, Role::WebIdentity { .. }));
-        let proxies = if is_remote { proxies } else { &Proxies::default() };
         match source {
             Source::Missing => Self::Missing,
             Source::Fixed(key) => Self::Fixed(Rc::new(key.clone())),
-            Source::Role(endpoint, role) => Self::Renewed(Rc::new(Renewal {
-                client: Client::new(endpoint.clone(), store.tls.clone()).through(proxies),
-                role: role.clone(),
-                current: RefCell::default(),
-                failure: RefCell::default(),
-                ended_at: Cell::default(),
-                due_at: Cell::default(),
-                is_running: Cell::default(),
-                ended: Notify::default(),
-            })),
+            Source::Role(endpoint, role) => {
+                Self::Renewed(Rc::new(Renewal::new(endpoint, role, store.tls.clone(), proxies)))
+            }
         }
     }
 
@@ -96,6 +88,27 @@ impl Credentials {
 }
 
 impl Renewal {
+    pub(crate) fn new(
+        endpoint: &Url,
+        role: &Role,
+        tls: Result<ServiceTls, String>,
+        proxies: &Proxies,
+    ) -> Self {
+        // The agents of a container and of an instance issue credentials to any caller.
+        let is_remote = matches!(role, Role::WebIdentity { .. });
+        let proxies = if is_remote { proxies } else { &Proxies::default() };
+        Self {
+            client: Client::new(endpoint.clone(), tls).through(proxies),
+            role: role.clone(),
+            current: RefCell::default(),
+            failure: RefCell::default(),
+            ended_at: Cell::default(),
+            due_at: Cell::default(),
+            is_running: Cell::default(),
+            ended: Notify::default(),
+        }
+    }
+
     async fn key(self: &Rc<Self>) -> Result<Rc<AccessKey>, Failure> {
         let now = clock::now();
         if let Some((key, expires_ms)) = &*self.current.borrow()
@@ -149,7 +162,7 @@ impl Renewal {
         });
     }
 
-    async fn fetch(&self) -> Result<(AccessKey, i64), Failure> {
+    pub(crate) async fn fetch(&self) -> Result<(AccessKey, i64), Failure> {
         let target = &self.client.endpoint.target();
         let issued = match &self.role {
             Role::WebIdentity { token_file, arn, session_name } => {

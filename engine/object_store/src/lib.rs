@@ -1,4 +1,5 @@
-//! An object store client for S3 and for directories.
+//! An object store client for S3 and for directories. Its signer and its credential sources also
+//! serve the clients of Amazon MSK.
 //!
 //! In: keys, bytes and the `weir.remote.storage.*` settings. Out: objects, versions and errors
 //! without secrets. Never: the meaning of an object.
@@ -13,6 +14,7 @@ mod config;
 mod counters;
 mod credential_source;
 mod credentials;
+mod default_chain;
 mod directory;
 mod endpoint;
 mod error;
@@ -32,7 +34,9 @@ mod xml;
 pub use checksum::crc32c_of_pieces;
 pub use config::StoreConfig;
 pub use counters::OperationCounts;
+pub use default_chain::find_access_key;
 pub use error::{ErrorKind, StoreError};
 pub use handle::Bucket;
 pub use object::{Listed, Version};
+pub use signing::{AccessKey, presign, query_of};
 pub use store::Store;

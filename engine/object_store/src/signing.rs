@@ -1,4 +1,4 @@
-//! AWS Signature Version 4 for S3, in the `Authorization` header.
+//! AWS Signature Version 4, in the `Authorization` header for S3 and in the query for other services.
 
 use aws_lc_rs::{digest, hmac};
 use model::calendar::format_utc;
@@ -11,11 +11,14 @@ const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Credentials that sign requests. The type has no `Debug`, so that nothing can print it.
-#[derive(Clone)]
-pub(crate) struct AccessKey {
-    pub(crate) id: String,
-    pub(crate) secret: String,
-    pub(crate) session_token: Option<String>,
+#[derive(Clone, Default)]
+pub struct AccessKey {
+    /// The access key ID.
+    pub id: String,
+    /// The secret access key, which is never sent.
+    pub secret: String,
+    /// The token that accompanies a temporary key.
+    pub session_token: Option<String>,
 }
 
 impl AccessKey {
@@ -53,18 +56,53 @@ pub(crate) fn authorization(request: &Unsigned<'_>, key: &AccessKey, region: &st
     let _ = write!(canonical, "\n{names}\n{}", header(PAYLOAD_HEADER));
 
     let time = header(DATE_HEADER);
-    let scope = [time.get(..8).unwrap_or_default(), region, "s3", "aws4_request"];
-    let scope_text = scope.join("/");
-    let text = format!("{ALGORITHM}\n{time}\n{scope_text}\n{}", sha256_hex(canonical.as_bytes()));
+    let scope = scope(time, region, "s3");
+    let (id, signature) = (&key.id, sign(&canonical, time, &scope, key));
+    format!("{ALGORITHM} Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}")
+}
+
+/// The query parameters of a signed `GET /` request for `action`, which is valid for 15 minutes.
+#[must_use]
+pub fn presign(
+    host: &str,
+    service: &str,
+    action: &str,
+    key: &AccessKey,
+    region: &str,
+    unix_ms: i64,
+) -> Vec<(&'static str, String)> {
+    let time = timestamp(unix_ms);
+    let scope = scope(&time, region, service);
+    let credential = format!("{}/{scope}", key.id);
+    let mut parameters = vec![
+        ("Action", action),
+        ("X-Amz-Algorithm", ALGORITHM),
+        ("X-Amz-Credential", &credential),
+        ("X-Amz-Date", &time),
+        ("X-Amz-Expires", "900"),
+        ("X-Amz-SignedHeaders", "host"),
+    ];
+    parameters.extend(key.session_token.as_deref().map(|token| ("X-Amz-Security-Token", token)));
+    let canonical =
+        format!("GET\n/\n{}\nhost:{host}\n\nhost\n{}", query_of(&parameters), sha256_hex(b""));
+    let signature = sign(&canonical, &time, &scope, key);
+    parameters.push(("X-Amz-Signature", &signature));
+    parameters.into_iter().map(|(name, value)| (name, value.to_owned())).collect()
+}
+
+fn scope(time: &str, region: &str, service: &str) -> String {
+    format!("{}/{region}/{service}/aws4_request", time.get(..8).unwrap_or_default())
+}
+
+/// The signature of a canonical request.
+fn sign(canonical: &str, time: &str, scope: &str, key: &AccessKey) -> String {
+    let text = format!("{ALGORITHM}\n{time}\n{scope}\n{}", sha256_hex(canonical.as_bytes()));
     let mut chained = format!("AWS4{}", key.secret).into_bytes();
-    for part in scope.into_iter().chain([text.as_str()]) {
+    for part in scope.split('/').chain([text.as_str()]) {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &chained), part.as_bytes());
         chained = tag.as_ref().to_vec();
     }
-    let (id, signature) = (&key.id, hex(&chained));
-    format!(
-        "{ALGORITHM} Credential={id}/{scope_text}, SignedHeaders={names}, Signature={signature}"
-    )
+    hex(&chained)
 }
 
 /// Formats a time for `DATE_HEADER`.
@@ -73,7 +111,8 @@ pub(crate) fn timestamp(unix_ms: i64) -> String {
 }
 
 /// Encodes parameters as a canonical query, which is also a valid form body.
-pub(crate) fn query_of(parameters: &[(&str, &str)]) -> String {
+#[must_use]
+pub fn query_of(parameters: &[(&str, &str)]) -> String {
     let mut sorted = parameters.to_vec();
     sorted.sort_unstable();
     let encode =

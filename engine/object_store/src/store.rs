@@ -57,7 +57,7 @@ impl Store {
     }
 }
 
-fn system_tls() -> Result<ServiceTls, String> {
+pub(crate) fn system_tls() -> Result<ServiceTls, String> {
     ServiceTls::trusting(None).map_err(|_| {
         "the system has no CA certificates; install them, or set weir.remote.storage.ca.file"
             .to_owned()

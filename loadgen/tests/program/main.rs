@@ -6,6 +6,7 @@ mod clients;
 #[path = "../common/mod.rs"]
 mod common;
 mod experiments;
+mod msk_iam;
 mod plan;
 mod reports;
 

@@ -33,7 +33,10 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("engine/coordinator", &["model", "wire"]),
     ("engine/raft", &[]),
     ("engine/controller", &["model", "metadata", "wire", "auth"]),
-    ("engine/client", &["model", "runtime", "wire", "auth", "transport", "http", "properties"]),
+    (
+        "engine/client",
+        &["model", "runtime", "wire", "auth", "transport", "http", "properties", "object_store"],
+    ),
     ("engine/object_store", &["model", "runtime", "transport", "http"]),
     (
         "engine/quorum",

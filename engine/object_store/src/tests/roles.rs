@@ -1,10 +1,12 @@
 //! The credentials of roles, from scripted services in the simulator.
 
 use super::support::{FAKE, SCRIPTED, assert_fails, bucket_of, response, script, simulate};
+use crate::default_chain::find_access_key;
 use crate::error::ErrorKind;
 use crate::fake::{ACCESS_KEY_ID, Fault, SECRET_ACCESS_KEY};
 use crate::handle::Bucket;
 use crate::signing::timestamp;
+use http::proxy::Proxies;
 use runtime::{all, clock, fs, timer};
 use std::cell::Cell;
 use std::path::Path;
@@ -141,5 +143,53 @@ fn the_instance_metadata_service_is_used_only_on_request() {
         let bucket = with_role(&format!("{endpoint} credentials=instance"));
         assert!(bucket.get("k").await.unwrap().is_none());
         assert_eq!(calls.get(), 3);
+    });
+}
+
+#[test]
+fn the_default_chain_uses_its_first_source_and_never_skips_an_unusable_one() {
+    simulate(|_, _| async {
+        script(|request| match request.path.as_str() {
+            "/denied" => response(403, "hidden"),
+            _ => as_json(),
+        });
+        let keys = "\u{feff}[default]\r\naws_access_key_id = DEFAULT # old\r\naws_secret_access_key=hidden\n\
+                    [b]\nAWS_ACCESS_KEY_ID=B\naws_secret_access_key=hidden\n#role_arn=x";
+        let config = "[profile sso]\nsso_session=hidden\n[profile bare]\nregion=eu-west-1";
+        fs::create_dir_all(Path::new("/home/.aws")).unwrap();
+        fs::replace(Path::new("/home/.aws/credentials"), keys.as_bytes()).await.unwrap();
+        fs::replace(Path::new("/home/.aws/config"), config.as_bytes()).await.unwrap();
+        let both = "HOME=/home AWS_ACCESS_KEY_ID=ENV AWS_SECRET_ACCESS_KEY=hidden";
+        let role = format!("AWS_CONTAINER_CREDENTIALS_FULL_URI=http://{SCRIPTED}");
+        for (profile, variables, expected) in [
+            (None, both, Ok("ENV")),
+            (Some("b"), both, Ok("B")),
+            (Some("bare"), both, Err("has no access key")),
+            (None, &format!("HOME=/home {role}"), Ok("DEFAULT")),
+            (None, "HOME=/home AWS_PROFILE=b", Ok("B")),
+            (None, "HOME=/home AWS_PROFILE=sso", Err("uses sso_session")),
+            (None, "HOME=/home AWS_PROFILE=typo", Err("does not exist")),
+            (None, &format!("HOME=/home AWS_PROFILE=bare {role}"), Ok(ACCESS_KEY_ID)),
+            (None, &role, Ok(ACCESS_KEY_ID)),
+            (None, &format!("{role}/denied"), Err("403")),
+            (None, "HOME=/other", Err("no AWS credentials")),
+        ] {
+            let all = format!("{variables} AWS_EC2_METADATA_DISABLED=true");
+            let env = |name: &str| {
+                all.split(' ')
+                    .find_map(|pair| pair.strip_prefix(&format!("{name}=")))
+                    .map(str::to_owned)
+            };
+            match find_access_key(profile, "eu-west-1", &env, &Proxies::default()).await {
+                Ok((key, expires_ms)) => {
+                    assert_eq!(Ok(key.id.as_str()), expected, "{variables}");
+                    assert_eq!(expires_ms.is_some(), key.id == ACCESS_KEY_ID);
+                }
+                Err(why) => assert!(
+                    expected.is_err_and(|part| why.contains(part)) && !why.contains("hidden"),
+                    "{variables}: {why}"
+                ),
+            }
+        }
     });
 }
