@@ -47,7 +47,7 @@ const METRICS: [(&str, Unit); 18] = [
     ("lag.time.max", Unit::Milliseconds),
     ("group.lag.max", Unit::Count),
     ("group.lag.end", Unit::Count),
-    ("group.lag.slope", Unit::Count),
+    ("group.lag.slope", Unit::RecordsPerSecond),
     ("drain", Unit::Milliseconds),
     ("errors", Unit::Count),
     ("failed", Unit::Count),

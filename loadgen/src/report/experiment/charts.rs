@@ -50,7 +50,12 @@ pub(crate) fn all(axes: &[Axis<'_>], points: &[Point]) -> String {
 
 /// Whether the values are at least three numbers in ascending order, which a curve can connect.
 fn is_rising(values: &[String]) -> bool {
-    let numbers: Option<Vec<f64>> = values.iter().map(|text| crate::load::number(text)).collect();
+    // Rates in records and in bytes cannot share an axis.
+    let in_one_unit = |is_count: bool| -> Option<Vec<f64>> {
+        let amounts = values.iter().map(|text| model::size_text::Amount::parse(text));
+        amounts.map(|one| Some(one.filter(|one| one.is_count() == is_count)?.value)).collect()
+    };
+    let numbers = in_one_unit(true).or_else(|| in_one_unit(false));
     numbers.is_some_and(|numbers| numbers.len() > 2 && numbers.is_sorted())
 }
 
