@@ -149,16 +149,16 @@ pub(crate) struct EndToEndPerf {
     #[command(flatten)]
     named: NamedEndToEnd,
     /// Key size in bytes. 0 sends no key
-    #[arg(long, default_value_t = 0, value_name = "BYTES")]
+    #[arg(long, default_value_t = 0, value_name = "BYTES", value_parser = whole_bytes::<u32>)]
     record_key_size: u32,
     /// Number of headers per record
     #[arg(long, default_value_t = 0, value_name = "N")]
     num_headers: u32,
     /// Size of each header's name
-    #[arg(long, default_value_t = 0, value_name = "BYTES")]
+    #[arg(long, default_value_t = 0, value_name = "BYTES", value_parser = whole_bytes::<u32>)]
     record_header_key_size: u32,
     /// Size of each header's value
-    #[arg(long, default_value_t = 0, value_name = "BYTES", allow_negative_numbers = true)]
+    #[arg(long, default_value_t = 0, value_name = "BYTES", value_parser = whole_bytes::<i32>, allow_negative_numbers = true)]
     record_header_size: i32,
 }
 
