@@ -18,3 +18,4 @@ pub(crate) mod properties;
 pub(crate) mod scenario;
 pub(crate) mod stored_plan;
 pub(crate) mod topic_split;
+mod validation;
