@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use wire::ApiKey;
+use wire::fetch::FetchRequest;
 use wire::frame::frame_bytes;
 use wire::header::{RequestHeader, begin_response, finish_frame};
 use wire::leaders::LeaderHints;
@@ -197,7 +198,11 @@ impl Shaper {
     fn on_request(&self, payload: &[u8], produces: &Cell<bool>) -> (Nanos, Option<Vec<u8>>) {
         let (now, counts) = (clock::now(), &self.shared.counts);
         let Ok((key, header, body)) = RequestHeader::read(payload) else { return (now, None) };
-        counts.fetches.fetch_add(u64::from(key == ApiKey::Fetch), Relaxed);
+        // A request that only closes a fetch session fetches nothing.
+        let closes = |fetch: FetchRequest<'_>| fetch.session_id != 0 && fetch.session_epoch < 0;
+        if key == ApiKey::Fetch && !FetchRequest::read(body, header.version).is_ok_and(closes) {
+            counts.fetches.fetch_add(1, Relaxed);
+        }
         let request = (key == ApiKey::Produce).then(|| ProduceRequest::read(body, header.version));
         let Some(Ok(request)) = request else { return (now, None) };
         produces.set(true);
