@@ -2,16 +2,17 @@
 //!
 //! A producer stays on a partition for a number of bytes, however many batches they take, so that a
 //! slow broker does not attract records. It then prefers the partitions with the shortest queues.
-//! The Java client draws each partition independently. This partitioner draws without replacement,
-//! which gives the same shares, and gives them in a short run too.
+//! The Java client draws each partition at random. This partitioner visits them in order, which gives
+//! the same shares even in a short run, and wakes fewer of loadgen's consumers for each request.
 
 use runtime::random::Random;
+use std::cmp::Reverse;
 
 /// Chooses the partition of one producer's records, regardless of their keys.
 pub(super) struct UniformSticky {
     candidates: Vec<usize>,
-    /// The partitions that the current round has yet to visit. One scan of the queues per round
-    /// keeps the cost of a switch independent of the partition count.
+    /// The partitions that the current round has yet to visit, in reverse order. One scan of the
+    /// queues per round keeps the cost of a switch independent of the partition count.
     round: Vec<usize>,
     random: Random,
     batch_size: usize,
@@ -22,7 +23,13 @@ pub(super) struct UniformSticky {
 
 impl UniformSticky {
     /// Starts on the partition `first`, which is one of the `candidates`.
-    pub(super) fn new(candidates: Vec<usize>, first: usize, batch_size: usize, seed: u64) -> Self {
+    pub(super) fn new(
+        mut candidates: Vec<usize>,
+        first: usize,
+        batch_size: usize,
+        seed: u64,
+    ) -> Self {
+        candidates.sort_by_key(|slot| Reverse((*slot < first, *slot)));
         let round = candidates.iter().copied().filter(|slot| *slot != first).collect();
         Self { candidates, round, random: Random::new(seed), batch_size, slot: first, bytes: 0 }
     }
@@ -46,8 +53,7 @@ impl UniformSticky {
                 queued(**slot).is_some_and(|length| length <= shortest + excess)
             }));
         }
-        let at = self.random.below(self.round.len() as u64) as usize;
-        (self.slot, self.bytes) = (self.round.swap_remove(at), 0);
+        (self.slot, self.bytes) = (self.round.pop().expect("a round has a partition"), 0);
     }
 }
 
