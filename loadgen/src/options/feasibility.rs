@@ -16,8 +16,14 @@ pub(crate) const DRAIN_MIN: std::time::Duration = std::time::Duration::from_secs
 impl Args {
     /// The checks of `--dry-run` that parsing has not performed.
     pub(crate) fn check_dry_run(&self) -> Result<(), String> {
+        self.check_dry_run_at_any_rate()?;
+        self.load_obstacle().map_or(Ok(()), Err)
+    }
+
+    /// The checks that also apply to a search, which leaves a rate that cannot be valid.
+    pub(crate) fn check_dry_run_at_any_rate(&self) -> Result<(), String> {
         self.check_inputs()?;
-        self.topic_obstacle().or_else(|| self.load_obstacle()).map_or(Ok(()), Err)
+        self.topic_obstacle().map_or(Ok(()), Err)
     }
 
     /// The reason why the schedule cannot lead to a valid run, with a remedy.

@@ -191,3 +191,9 @@ fn an_experiment_measures_all_its_records_and_writes_the_requested_files() {
     let (code, text) = dry_run("--scenario|out/num-records-100_1/scenario.toml", &dir);
     assert!(code == Some(0) && !text.contains("cannot be applied"), "{text}");
 }
+
+#[test]
+fn dry_run_of_a_search_accepts_consumers_that_are_too_slow_for_its_first_rate() {
+    let output = common::program().args(words("search --consume-rate 500 --dry-run")).output();
+    assert!(output.as_ref().unwrap().status.success(), "{output:?}");
+}

@@ -273,7 +273,12 @@ pub(crate) async fn run(mut args: SearchArgs, session: Session) -> Result<ExitSt
             (args.tolerance * 1e4).round() / 100.0,
             args.confirm
         );
-        return batch::dry_run(&summary, [("first trial".to_owned(), &first)]);
+        first.args.check_dry_run_at_any_rate().map_err(Failure::usage)?;
+        crate::terminal::print_lines(&format!(
+            "{summary}\n\nfirst trial\n{}",
+            first.args.outline()
+        ));
+        return Ok(ExitStatus::Success);
     }
     // With one seed, all trials send the same sizes, keys and payloads.
     args.run.seed.get_or_insert_with(|| runtime::random::seed() >> 32);
