@@ -2,6 +2,7 @@
 
 use crate::exit::ExitStatus;
 use crate::options::args::Args;
+use crate::run::accounting::keeping_up::ACHIEVED_MIN;
 use crate::run::diagnosis::diagnose;
 use crate::run::environment;
 use crate::run::limits::{self, Evidence, Limited};
@@ -14,8 +15,8 @@ use crate::run::verification::verify;
 use crate::verdict::error_codes;
 use crate::verdict::reason::Cause;
 use crate::verdict::result::{
-    Batches, FORMAT, FORMAT_VERSION, Lag, Latencies, LatencyFound, ProcessUsed, RackTraffic,
-    Resources, RunResult, ThrottleFound, Throttling, Throughput, TransactionsFound,
+    Batches, FORMAT, FORMAT_VERSION, GroupLag, Lag, Latencies, LatencyFound, ProcessUsed,
+    RackTraffic, Resources, RunResult, ThrottleFound, Throttling, Throughput, TransactionsFound,
 };
 use crate::workers::producer::ProducerOutcome;
 use crate::workers::progress::Window;
@@ -101,15 +102,31 @@ fn latencies(
     latency
 }
 
+/// Retention limits the lag of a group that is too slow, so the records that it skipped count as
+/// growth. A group that the run pauses on purpose is exempt.
+fn with_skipped_records(found: &Measurements<'_>, mut lag: GroupLag) -> GroupLag {
+    let is_paused =
+        found.args.is_late(lag.group) || found.backlog.is_some() || found.cold_reads.is_some();
+    let skipped = found.received.skipped_in_window.get(&lag.group).copied().unwrap_or(0);
+    let input = found.monitor.accounting.history.acknowledged_in(found.window);
+    let [skipped, input] = [skipped, input].map(|records| records as f64 / found.window.seconds());
+    let growth = lag.growth_per_s.map_or(0.0, |growth| (growth + skipped).min(input));
+    if !is_paused && skipped > 0.0 && growth > (1.0 - ACHIEVED_MIN) * input {
+        (lag.trend, lag.growth_per_s) = ("growing".to_owned(), Some(growth));
+    }
+    lag
+}
+
 fn lag(found: &Measurements<'_>) -> Lag {
     let accounting = &found.monitor.accounting;
     let samples = &accounting.lag;
+    let groups = samples.groups(found.window, &accounting.history).into_iter();
     Lag {
         interval_s: samples.interval.as_secs_f64(),
         samples: samples.count() as u64,
         samples_measured: samples.measured(found.window).len() as u64,
         errors: found.drain.errors,
-        groups: samples.groups(found.window, &accounting.history),
+        groups: groups.map(|lag| with_skipped_records(found, lag)).collect(),
         drain_s: found.drain.is_complete.then(|| accounting.history.drain_s()),
         worst: samples.worst(),
         end_records: accounting.total_lag(),

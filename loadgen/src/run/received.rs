@@ -12,6 +12,8 @@ pub(crate) struct Received {
     pub(super) seen: BTreeMap<(usize, usize, u32), Seen>,
     /// By group and partition. Every offset reset has an entry.
     pub(super) absent: BTreeMap<(usize, usize), Absent>,
+    /// By group.
+    pub(super) skipped_in_window: BTreeMap<usize, u64>,
     pub(super) redelivered: u64,
 }
 
@@ -24,6 +26,7 @@ impl Received {
     pub(super) fn take_from(consumers: &mut [ConsumerOutcome]) -> Self {
         let mut all = Self::default();
         for consumer in consumers {
+            *all.skipped_in_window.entry(consumer.group).or_default() += consumer.skipped_in_window;
             for (key, session) in std::mem::take(&mut consumer.sessions) {
                 all.redelivered += all.seen.entry(key).or_default().join(&session);
             }

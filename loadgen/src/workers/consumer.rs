@@ -58,6 +58,8 @@ pub(crate) struct ConsumerOutcome {
     pub(crate) throttle: Throttled,
     /// Offset resets after OFFSET_OUT_OF_RANGE.
     pub(crate) resets: u64,
+    /// The offsets that these resets skipped during the measurement.
+    pub(crate) skipped_in_window: u64,
     /// The absent offsets of each partition that had any, or an offset reset.
     pub(crate) absent: BTreeMap<usize, Absent>,
     pub(crate) errors: BTreeMap<String, u64>,

@@ -408,6 +408,9 @@ impl Consumer {
         else {
             return Ok(false);
         };
+        if offset > *position && self.progress.window().contains(clock::now()) {
+            outcome.borrow_mut().skipped_in_window += offset.abs_diff(*position);
+        }
         outcome.borrow_mut().on_reset((self.group, *slot), offset - *position);
         *position = offset;
         self.seek(*slot, offset, &mut outcome.borrow_mut());

@@ -65,6 +65,16 @@ fn groups_catch_up_with_a_compacted_backlog() {
 }
 
 #[test]
+fn group_that_retention_keeps_overtaking_has_a_growing_lag() {
+    for (processing, trend) in [(0.02, "growing"), (0.001, "stable")] {
+        let cluster = Cluster { cleanup: Some(Cleanup::Delete), ..plain_cluster() };
+        let scenario = Scenario { processing, warmup: 2.0, ..with(cluster) };
+        let result = result_of(1, "--rate 200 --max-partition-fetch-bytes 500", &scenario);
+        assert_eq!(result["lag"]["groups"][0]["trend"], trend);
+    }
+}
+
+#[test]
 fn foreign_records_do_not_prolong_the_drain() {
     let cluster = Cluster { has_foreign: true, round_trip: 0.3, ..lagging(0.05) };
     let busy =
