@@ -1,6 +1,6 @@
 //! Waits after the load until every group has processed the records of the run.
 
-use crate::options::args::Acks;
+use crate::options::args::{Acks, GroupProtocol};
 use crate::run::log_ends::{End, LogEnds, acknowledged_ends};
 use crate::workers::pool::Job;
 use crate::workers::producer::ProducerOutcome;
@@ -40,7 +40,11 @@ pub(super) async fn drain(job: &Job, produced: &[ProducerOutcome], limit: Nanos)
     let rounds = async {
         let mut previous = None;
         loop {
-            race(follow(&mut source, &acknowledged, &ends), until_arrived(job, &ends)).await;
+            race(
+                follow(&mut source, &acknowledged, &ends),
+                until_arrived(job, &acknowledged, &ends),
+            )
+            .await;
             let consumed = progress.consumed.load(Relaxed);
             let is_unbounded =
                 args.acks == Acks::None && ends.borrow().iter().any(|end| end.log_end.is_none());
@@ -73,10 +77,17 @@ async fn follow(source: &mut LogEnds, acknowledged: &[i64], ends: &RefCell<Vec<E
     }
 }
 
-async fn until_arrived(job: &Job, ends: &RefCell<Vec<End>>) {
+async fn until_arrived(job: &Job, acknowledged: &[i64], ends: &RefCell<Vec<End>>) {
+    // A share group never receives the markers and the aborted records at the end of a log.
+    let stops_early =
+        job.args.group_protocol == GroupProtocol::Share && job.args.acks != Acks::None;
     let has_arrived = |ends: &[End]| {
-        let mut places = job.progress.places.iter().zip(ends.iter().cycle());
-        !ends.is_empty() && places.all(|(place, end)| place.position.load(Relaxed) >= end.target)
+        let mut places = job.progress.places.iter().zip(ends.iter().zip(acknowledged).cycle());
+        !ends.is_empty()
+            && places.all(|(place, (end, acknowledged))| {
+                let position = place.position.load(Relaxed).max(end.start);
+                position >= end.target || stops_early && position >= *acknowledged
+            })
     };
     while !has_arrived(&ends.borrow()) {
         timer::sleep(POLL_INTERVAL).await;

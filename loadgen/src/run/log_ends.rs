@@ -1,6 +1,6 @@
 //! The end offsets of a run's partitions, at which its consumers start and must arrive.
 
-use crate::options::args::{Acks, Args, Isolation};
+use crate::options::args::{Acks, Args, GroupProtocol, Isolation};
 use crate::workers::layout::Layout;
 use crate::workers::leaders::KnownLeaders;
 use crate::workers::pool::Job;
@@ -21,6 +21,7 @@ use wire::messages::{
 
 /// The ListOffsets timestamp that requests the high watermark or the last stable offset.
 const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time that the leaders of a new topic may take to apply its metadata.
 const FIRST_ENDS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,12 +38,17 @@ pub(super) struct End {
     pub(super) log_end: Option<i64>,
     /// The offset at which a reader has passed all records of the run that the log holds.
     pub(super) target: i64,
+    /// The log start offset. It is requested only for share groups, and is otherwise 0.
+    pub(super) start: i64,
 }
 
-/// The offset after the highest acknowledged record of each partition.
+/// The offset after the highest acknowledged record of each partition that consumers can receive.
 pub(super) fn acknowledged_ends(job: &Job, produced: &[ProducerOutcome]) -> Vec<i64> {
+    let skips_aborted =
+        job.args.is_transactional() && job.args.isolation_level == Isolation::ReadCommitted;
     let of = |slot: usize| {
-        produced.iter().filter_map(|one| Some(one.sequences.get(slot)?.end_offset)).max()
+        let all = produced.iter().filter_map(|one| one.sequences.get(slot));
+        all.map(|one| if skips_aborted { one.committed_end_offset } else { one.end_offset }).max()
     };
     (0..job.layout.slots()).map(|slot| of(slot).unwrap_or(0)).collect()
 }
@@ -57,6 +63,8 @@ pub(super) struct LogEnds {
     read_committed: bool,
     /// Whether producers do not know the offsets of their records, as with `acks=0`.
     needs_log_ends: bool,
+    /// Whether the consumers form share groups, which pass deleted offsets without a reset.
+    is_shared: bool,
     /// The numbers of calls of `get` that succeeded and that failed.
     pub(super) successes: u64,
     pub(super) errors: u64,
@@ -71,6 +79,7 @@ impl LogEnds {
             leaders: KnownLeaders::new(servers, args.client(), layout),
             read_committed: args.isolation_level == Isolation::ReadCommitted,
             needs_log_ends: args.acks == Acks::None,
+            is_shared: args.group_protocol == GroupProtocol::Share,
             successes: 0,
             errors: 0,
         }
@@ -147,7 +156,11 @@ impl LogEnds {
         slots: &[usize],
         reached: &[i64],
     ) -> Result<Vec<(usize, End)>, String> {
-        let readable = self.readable_ends(connection, slots).await?;
+        let readable = self.offsets_at(connection, slots, LATEST).await?;
+        let starts = match self.is_shared {
+            true => self.offsets_at(connection, slots, EARLIEST).await?,
+            false => BTreeMap::new(),
+        };
         let is_open = |slot: &usize| self.needs_log_ends || readable[slot] < reached[*slot];
         let open: Vec<usize> = slots.iter().copied().filter(is_open).collect();
         let log_ends = self.log_ends(connection, &open).await?;
@@ -158,7 +171,10 @@ impl LogEnds {
                 Some(log_end) => log_end.min(reached[slot]),
                 None => readable.max(reached[slot]),
             };
-            (slot, End { readable, log_end, target })
+            (
+                slot,
+                End { readable, log_end, target, start: starts.get(&slot).copied().unwrap_or(0) },
+            )
         };
         Ok(slots.iter().map(end).collect())
     }
@@ -172,14 +188,15 @@ impl LogEnds {
         slots.chunk_by(|a, b| place(a).0 == place(b).0).map(topic).collect()
     }
 
-    async fn readable_ends(
+    async fn offsets_at(
         &self,
         connection: &mut Connection,
         slots: &[usize],
+        timestamp: i64,
     ) -> Result<BTreeMap<usize, i64>, String> {
         let partition = |partition_index| ListOffsetsPartition {
             partition_index,
-            timestamp: LATEST,
+            timestamp,
             ..Default::default()
         };
         let topics = self.by_topic(slots).into_iter().map(|(name, indexes)| ListOffsetsTopic {

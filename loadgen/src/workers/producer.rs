@@ -146,6 +146,8 @@ pub(crate) struct SlotNumbers {
     pub(crate) acked: u64,
     /// The offset after the highest acknowledged record, or 0 with `acks=0`.
     pub(crate) end_offset: i64,
+    /// The same for the records of committed transactions.
+    pub(crate) committed_end_offset: i64,
     /// The number of retried batches, which later batches may have overtaken.
     pub(crate) retries: u64,
 }

@@ -122,7 +122,7 @@ async fn end_transaction(sender: &Rc<BatchSender>, accumulator: &mut Accumulator
     for (slot, span) in held {
         let numbers = &mut outcome.sequences[slot];
         match (is_known, is_committed) {
-            (true, true) => {}
+            (true, true) => numbers.committed_end_offset = numbers.end_offset,
             (true, false) => numbers.aborted.push(span),
             (false, _) => numbers.failed.push(span),
         }

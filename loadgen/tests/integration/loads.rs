@@ -29,6 +29,16 @@ fn verified(line: &str, more: &[&str]) -> (Value, String) {
 
 #[test]
 #[ignore = "uses real time: cargo xtask check"]
+fn share_group_drains_a_log_that_ends_with_markers_or_that_retention_has_emptied() {
+    let line = "--rate 500 --group-protocol share --duration 1s --warmup 0s --quiet";
+    verified(line, &words("--transaction-duration-ms 100"));
+    let slow = "--consume-rate 50 --max-poll-records 10 --topic-config retention.ms=500 \
+                --topic-config segment.ms=200 --broker-config log.retention.check.interval.ms=100";
+    verified(line, &words(slow));
+}
+
+#[test]
+#[ignore = "uses real time: cargo xtask check"]
 fn read_committed_consumer_skips_aborted_transactions() {
     let line = "--rate 2000 --partitions 3 --transaction-duration-ms 50 --abort-share 0.5 --duration 2s --warmup 300ms \
                 --seed 3 --quiet --isolation-level";
