@@ -211,7 +211,7 @@ impl FromStr for Rate {
                         400Mbit/s), or max for an unthrottled rate";
         let rate = Amount::unambiguous(text, expected)?;
         if !(0.001..=1e12).contains(&rate.value) {
-            return Err(expected.to_owned());
+            return Err("expected a rate from 0.001 to 1e12 per second, or max".to_owned());
         }
         Ok(if rate.is_count() { Self::Records(rate.value) } else { Self::Bytes(rate.value) })
     }

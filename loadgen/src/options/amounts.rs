@@ -1,6 +1,6 @@
 //! The value parsers of the flags that take a size or a rate. `model::size_text` has the grammar.
 
-use model::size_text::{count_per_s, plain_setting, size};
+use model::size_text::{Amount, count_per_s, plain_setting, size};
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
@@ -33,6 +33,12 @@ pub(super) fn setting(text: &str) -> Result<String, String> {
     let pair = text.split_once('=').filter(|(key, _)| !key.is_empty());
     let (key, value) = pair.ok_or("expected KEY=VALUE")?;
     Ok(format!("{key}={}", plain_setting(key, value)))
+}
+
+pub(super) fn records(text: &str) -> Result<u64, String> {
+    let count = Amount::parse(text).filter(|amount| amount.is_count() && amount.period_s.is_none());
+    let records = count.and_then(|amount| amount.whole).filter(|records| *records > 0);
+    records.ok_or_else(|| "expected a whole number above 0, such as 5000 or 5k".to_owned())
 }
 
 pub(super) fn records_per_s(text: &str) -> Result<f64, String> {

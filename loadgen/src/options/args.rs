@@ -210,7 +210,7 @@ pub(crate) struct Args {
     pub(crate) duration: Duration,
     /// Stop after this many records instead of after --duration. The run then has no warm-up, unless
     /// --warmup is set; records of the warm-up count towards this number
-    #[arg(long, value_parser = clap::value_parser!(u64).range(1..), value_name = "N", help_heading = "Load")]
+    #[arg(long, value_parser = amounts::records, value_name = "N", help_heading = "Load")]
     pub(crate) num_records: Option<u64>,
     /// Warm-up duration. If omitted, a single run at a constant rate extends the default until no
     /// backlog is left, to at most 30s. auto waits up to 60s for throughput and latency to stabilize

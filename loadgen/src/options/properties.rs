@@ -62,7 +62,7 @@ const KEYWORD_FLAGS: [(&str, &str); 4] = [
     ("group.protocol", "group-protocol"),
 ];
 /// Properties that do not change the load on a healthy cluster. A final dot matches any suffix.
-const WITHOUT_EFFECT: [&str; 23] = [
+const WITHOUT_EFFECT: [&str; 22] = [
     "allow.auto.create.topics",
     "auto.include.jmx.reporter",
     "auto.offset.reset",
@@ -76,7 +76,6 @@ const WITHOUT_EFFECT: [&str; 23] = [
     "key.deserializer",
     "key.serializer",
     "max.block.ms",
-    "max.request.size",
     "metadata.",
     "metric.reporters",
     "metrics.",
@@ -166,6 +165,7 @@ fn translate_one(name: &str, value: &str, to: &mut Translation) -> Result<(), St
         ("partitioner.rack.aware", ..) => {
             to.flags.extend((keyword == "true").then(|| "--rack-aware-partitioner".to_owned()));
         }
+        ("max.request.size", ..) if value == "1048576" => {}
         _ if WITHOUT_EFFECT.iter().any(matches) => {}
         _ if is_security_setting(name) => {
             return Err(format!("{shown}: move this property to a --command-config file"));
@@ -184,6 +184,12 @@ mod tests {
     fn translated(text: &str) -> Result<Translation, String> {
         let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
         translate(&pairs.map(|(name, value)| (name.into(), value.into())).collect::<Pairs>())
+    }
+
+    #[test]
+    fn request_size_other_than_the_default_causes_a_note() {
+        let notes = |size| translated(&format!("max.request.size={size}")).unwrap().notes.len();
+        assert_eq!([100, 1 << 20].map(notes), [1, 0]);
     }
 
     #[test]

@@ -85,7 +85,9 @@ pub(crate) fn verdict(run: &RunResult) -> String {
 pub(crate) fn notes(run: &RunResult) -> Vec<String> {
     let findings = summary::findings(run).into_iter().map(|finding| finding.text);
     let unmet = run.objectives.iter().filter(|one| one.outcome != "PASS");
-    findings.chain(unmet.map(summary::objective_line)).chain(run.notes.iter().cloned()).collect()
+    let first: Vec<String> = findings.chain(unmet.map(summary::objective_line)).collect();
+    let notes = run.notes.iter().filter(|note| !first.contains(&format!("{note}.")));
+    first.iter().chain(notes).cloned().collect()
 }
 
 /// The notes of several named runs. Notes that differ only in their numbers share one line, which
