@@ -76,10 +76,11 @@ fn group_that_retention_keeps_overtaking_has_a_growing_lag() {
 
 #[test]
 fn foreign_records_do_not_prolong_the_drain() {
-    let cluster = Cluster { has_foreign: true, round_trip: 0.3, ..lagging(0.05) };
-    let busy =
-        Scenario { partitions: 3, consumers: 2, agents: 2, max_in_flight: 100, ..with(cluster) };
-    assert_eq!(check(1, &busy).0["outcome"], "passed");
+    for acks in ["0", "1"] {
+        let cluster = Cluster { has_foreign: true, ..lagging(0.5) };
+        let busy = Scenario { acks, partitions: 3, consumers: 2, agents: 2, ..with(cluster) };
+        assert_eq!(check(1, &busy).0["outcome"], "passed");
+    }
 }
 
 #[test]
