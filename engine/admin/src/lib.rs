@@ -17,6 +17,7 @@ mod group;
 mod group_changes;
 mod group_state;
 mod lag;
+mod link;
 mod offsets;
 mod offsets_file;
 pub mod output;

@@ -1,7 +1,7 @@
 //! One broker's part of a sample: its groups, the offsets of its leaders, and its disks.
 
 use super::groups;
-use super::link::Link;
+use crate::link::Link;
 use crate::ui::snapshot::{Directory, Group, Partition, Snapshot};
 use model::ErrorCode;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Takes one sample: the metadata from any broker, then the rest from all brokers in parallel.
 
 use super::broker::Probe;
-use super::link::Link;
+use crate::link::Link;
 use crate::ui::snapshot::{Broker, Controller, Partition, Snapshot, Topic};
 use client::Settings;
 use model::ErrorCode;

@@ -1,6 +1,6 @@
 //! Reads the members and offsets of one coordinator's groups, with many groups in each request.
 
-use super::link::Link;
+use crate::link::Link;
 use crate::streams_group::read_by;
 use crate::ui::snapshot::{Group, Member, Position};
 use model::ErrorCode;

@@ -8,7 +8,6 @@ mod balance;
 mod broker;
 mod cluster;
 mod groups;
-mod link;
 mod quotas;
 mod trends;
 

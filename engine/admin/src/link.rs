@@ -5,14 +5,14 @@ use runtime::clock;
 use wire::ApiKey;
 use wire::messages::Message;
 
-pub(super) struct Link {
-    pub(super) address: String,
+pub(crate) struct Link {
+    pub(crate) address: String,
     settings: Settings,
     connection: Option<Connection>,
 }
 
 impl Link {
-    pub(super) fn new(address: &str, settings: &Settings) -> Self {
+    pub(crate) fn new(address: &str, settings: &Settings) -> Self {
         Self { address: address.to_owned(), settings: settings.clone(), connection: None }
     }
 
@@ -24,12 +24,12 @@ impl Link {
     }
 
     /// The highest version of an API that the broker supports.
-    pub(super) async fn version(&mut self, key: ApiKey) -> Result<Option<i16>, String> {
+    pub(crate) async fn version(&mut self, key: ApiKey) -> Result<Option<i16>, String> {
         let connection = self.take().await?;
         Ok(self.connection.insert(connection).version(key, i16::MAX).ok())
     }
 
-    pub(super) async fn request<Q: Message, A: Message>(
+    pub(crate) async fn request<Q: Message, A: Message>(
         &mut self,
         request: &Q,
     ) -> Result<A, String> {
@@ -43,7 +43,7 @@ impl Link {
     }
 
     /// Returns `None` if the broker does not support the API.
-    pub(super) async fn request_if_supported<Q: Message, A: Message>(
+    pub(crate) async fn request_if_supported<Q: Message, A: Message>(
         &mut self,
         request: &Q,
     ) -> Result<Option<A>, String> {
