@@ -35,7 +35,9 @@ pub mod units;
 mod user;
 pub mod view;
 
-pub use cluster::health::check_health;
+pub use cluster::check::{Check as HealthCheck, Outcome};
+pub use cluster::disk_checks::FREE_PERCENT_MIN;
+pub use cluster::health::{check_health, health_checks};
 pub use connection::Where;
 pub use deserializer::{WORKER_ARGUMENT, run_worker};
 pub use failures::failed;

@@ -44,7 +44,7 @@ pub(crate) fn space_of(dirs: &[(i64, i64, bool)]) -> Space {
 }
 
 impl Disks {
-    fn of(response: DescribeLogDirsResponse) -> Self {
+    pub(crate) fn of(response: DescribeLogDirsResponse) -> Self {
         let corrupt = response.corrupt.into_iter().map(|one| (one.topic, one.partition_index));
         let offline = response
             .offline

@@ -11,7 +11,9 @@ mod connect;
 mod connection;
 mod credential_reload;
 mod error;
+mod hidden_topics;
 mod identity_provider;
+pub mod isr;
 mod jaas_file;
 mod leaders;
 mod member;
@@ -37,6 +39,7 @@ pub use cluster::{
 pub use connect::{is_refused, listens};
 pub use connection::{Connection, receive_frame};
 pub use error::{ClientError, ErrorKind};
+pub use hidden_topics::infer_hidden_topics;
 pub use identity_provider::KeySetSource;
 pub use jaas_file::jaas_section;
 pub use leaders::{Leaders, current_leaders, leaders_of};

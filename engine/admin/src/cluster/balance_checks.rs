@@ -2,41 +2,28 @@
 //! because such a cluster serves all requests.
 
 use super::balance::observation::Observation;
-use super::check::Check;
-use super::known::registered;
-use super::probe;
-use crate::offsets::Partition;
-use crate::sizes;
-use client::{Cluster, within};
-use std::collections::BTreeMap;
-use wire::messages::MetadataPartition;
+use super::check::{Check, Outcome};
+use super::evidence::Evidence;
+use crate::sizes::Disks;
 
-pub(super) async fn run(
-    cluster: &mut Cluster,
-    partitions: BTreeMap<Partition, MetadataPartition>,
-    are_brokers_up: bool,
-) -> [Check; 2] {
-    let (limit, mut seen) =
-        (probe::limit(cluster.settings()), Observation { partitions, ..Observation::default() });
-    let mut racks_unknown = Some("the brokers are not listed".to_owned());
-    if let Some(Ok((_, brokers))) = within(limit, registered(cluster)).await {
-        (seen.brokers, racks_unknown) = (brokers, None);
-    }
-    // An unreachable broker has already used up its time.
-    if are_brokers_up
-        && let Some((disks, failures)) = within(limit, sizes::disks(cluster)).await
-        && failures.is_empty()
-    {
-        seen.disks = disks;
-    }
+pub(super) fn checks(evidence: &Evidence) -> [Check; 2] {
+    let disks = evidence.disks.iter().map(|(id, one)| Some((*id, Disks::of(one.clone().ok()?))));
+    let seen = Observation {
+        brokers: evidence.brokers.clone(),
+        partitions: evidence.partitions.clone(),
+        disks: disks.collect::<Option<_>>().unwrap_or_default(),
+        ..Observation::default()
+    };
     let sizes_unknown =
         seen.disks.is_empty().then(|| "not every broker reports its sizes".to_owned());
     let mut model = seen.model(|id| seen.default_role(id));
     let mut imbalanced = balancer::imbalanced_brokers(&model);
-    // No move helps a broker that is small only because its tiered replicas are new.
-    seen.record(&mut balancer::History::default(), &mut model);
-    let lasting = balancer::imbalanced_brokers(&model);
-    imbalanced.retain(|(id, _)| lasting.iter().any(|(other, _)| other == id));
+    if !imbalanced.is_empty() {
+        // No move helps a broker that is small only because its tiered replicas are new.
+        seen.record(&mut balancer::History::default(), &mut model);
+        let lasting = balancer::imbalanced_brokers(&model);
+        imbalanced.retain(|(id, _)| lasting.iter().any(|(other, _)| other == id));
+    }
     let name = |at: usize| format!("{}-{}", model.partitions[at].topic, model.partitions[at].index);
     let violations: Vec<String> = balancer::rack_violations(&model).into_iter().map(name).collect();
     let imbalanced: Vec<String> = imbalanced
@@ -45,10 +32,9 @@ pub(super) async fn run(
         .collect();
     let remedy = "see `weir cluster balance`";
     [
-        Check::of("rack-violations", &violations, "none".into(), remedy)
-            .unless_unknown(racks_unknown.clone()),
+        Check::of("rack-violations", &violations, "none".into(), remedy),
         Check::of("imbalanced-brokers", &imbalanced, "none that a move would help".into(), remedy)
-            .unless_unknown(racks_unknown.or(sizes_unknown)),
+            .unless_unknown(sizes_unknown),
     ]
-    .map(Check::into_warning)
+    .map(|check| check.at_most(Outcome::Warning))
 }

@@ -1,50 +1,75 @@
 //! The checks of `weir cluster health` that concern the brokers' disks: space, failure and
 //! scrubbing.
 
-use super::check::Check;
+use super::check::{Check, Outcome};
 use super::probe;
+use crate::link::Link;
 use crate::offsets::Partition;
-use crate::units::display_seconds;
-use client::{Cluster, Connection, Node, Settings, within};
+use crate::units::{display_bytes, display_seconds};
+use client::{Cluster, Node, within};
 use model::ErrorCode;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::time::Duration;
 use wire::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, MetadataPartition,
 };
 
 /// A directory with less cannot take a batch of Kafka's default maximum size.
 const FREE_BYTES_MIN: i64 = 1024 * 1024;
+/// A volume is low on space if less than this percentage of it is free.
+pub const FREE_PERCENT_MIN: u64 = 15;
 /// A scrub is overdue if none has completed within this many intervals.
 const OVERDUE_INTERVALS: i64 = 2;
 /// A pass over an idle broker also takes a moment, however short the interval is.
 const OVERDUE_MS_MIN: i64 = 60_000;
-pub(super) const NO_RESPONSE: &str = "no response";
 
-pub(super) type Responses = BTreeMap<i32, Result<DescribeLogDirsResponse, String>>;
+pub(crate) type Responses = BTreeMap<i32, Result<DescribeLogDirsResponse, String>>;
 
-async fn describe(node: &Node, settings: &Settings) -> Result<DescribeLogDirsResponse, String> {
-    let request = DescribeLogDirsRequest { topics: Some(Vec::new()), with_health: true };
-    let exchange =
-        async { Connection::open(&node.address, settings).await?.request(&request).await };
-    let response: DescribeLogDirsResponse =
-        within(probe::limit(settings), exchange).await.ok_or(NO_RESPONSE)??;
-    match ErrorCode::from_code(response.error_code) {
+/// The outer error says why the broker is unreachable, and the inner one why it described nothing.
+async fn describe(
+    link: &mut Link,
+    limit: Duration,
+) -> Result<Result<DescribeLogDirsResponse, String>, String> {
+    let request = DescribeLogDirsRequest { topics: None, with_health: true };
+    // A broker with a stalled disk or shard may still accept connections.
+    let response: Option<DescribeLogDirsResponse> =
+        within(limit, link.request_if_supported(&request)).await.ok_or("no response")??;
+    let Some(response) = response else { return Ok(Err(ErrorCode::UnsupportedVersion.name())) };
+    Ok(match ErrorCode::from_code(response.error_code) {
         // Kafka before 3.2 answers a denied request with no directories.
         ErrorCode::None if !response.results.is_empty() => Ok(response),
         ErrorCode::None => Err("no directories were described".to_owned()),
         error => Err(error.name()),
+    })
+}
+
+/// Returns the response of each broker, and the reason for each one that is unreachable. `links`
+/// keeps the connections by address.
+pub(super) async fn describe_on(
+    cluster: &Cluster,
+    links: &mut BTreeMap<String, Link>,
+    limit: Duration,
+) -> (Responses, BTreeMap<i32, String>) {
+    let (open, found) = (RefCell::new(std::mem::take(links)), RefCell::new(Vec::new()));
+    let send = async |Node { id, address }: &Node| {
+        let known = open.borrow_mut().remove(address);
+        let mut link = known.unwrap_or_else(|| Link::new(address, cluster.settings()));
+        let response = describe(&mut link, limit).await;
+        found.borrow_mut().push((*id, link, response));
+    };
+    runtime::all(cluster.nodes().iter().map(&send).collect()).await;
+    let (mut responses, mut unreachable) = (Responses::new(), BTreeMap::new());
+    for (id, link, response) in found.take() {
+        links.insert(link.address.clone(), link);
+        unreachable.extend(response.as_ref().err().map(|why| (id, why.clone())));
+        responses.insert(id, response.unwrap_or_else(Err));
     }
+    (responses, unreachable)
 }
 
 pub(super) async fn describe_all(cluster: &Cluster) -> Responses {
-    let responses = RefCell::new(Responses::new());
-    let send = async |node: &Node| {
-        let response = describe(node, cluster.settings()).await;
-        responses.borrow_mut().insert(node.id, response);
-    };
-    runtime::all(cluster.nodes().iter().map(&send).collect()).await;
-    responses.take()
+    describe_on(cluster, &mut BTreeMap::new(), probe::limit(cluster.settings())).await.0
 }
 
 /// Corrects the metadata of partitions by the replicas that their brokers cannot serve. The metadata
@@ -73,18 +98,38 @@ fn fault_of(dir: &DescribeLogDirsResult) -> Option<&'static str> {
     if dir.error_code == 0 { is_full.then_some("full") } else { Some("offline") }
 }
 
+/// Why the first broker without a response was not checked.
+pub(super) fn unchecked(responses: &Responses) -> Option<String> {
+    let mut errors = responses.iter().filter_map(|(id, one)| Some((id, one.as_ref().err()?)));
+    errors.next().map(|(id, why)| format!("broker {id} was not checked: {why}"))
+}
+
+pub(crate) fn is_low_on_space(dir: &DescribeLogDirsResult) -> bool {
+    let space = u64::try_from(dir.usable_bytes).ok().zip(u64::try_from(dir.total_bytes).ok());
+    space.is_some_and(|(free, total)| free < total / 100 * FREE_PERCENT_MIN)
+}
+
+pub(super) fn space_check(responses: &Responses) -> Check {
+    let mut low = Vec::new();
+    for (id, response) in responses {
+        let dirs = response.iter().flat_map(|response| &response.results);
+        low.extend(dirs.filter(|dir| is_low_on_space(dir)).map(|dir| {
+            let [free, total] = [dir.usable_bytes, dir.total_bytes].map(display_bytes);
+            format!("broker {id}: {} has {free} of {total} free space", dir.log_dir)
+        }));
+    }
+    let enough = format!("none below {FREE_PERCENT_MIN}% free");
+    Check::of("low-disk-space", &low, enough, "enlarge the volume, or shorten retention")
+        .at_most(Outcome::Warning)
+        .unless_unknown(unchecked(responses))
+}
+
 pub(super) fn checks(responses: &Responses) -> [Check; 3] {
     let (mut dirs, mut faulty, mut corrupt, mut overdue) = (0, Vec::new(), Vec::new(), Vec::new());
-    let (mut unknown, mut oldest_ms, mut unscrubbed) = (None, None, 0);
+    let (mut loading, mut oldest_ms, mut unscrubbed) = (None, None, 0);
     let seconds = |ms: i64| display_seconds(ms.unsigned_abs() / 1000);
     for (id, response) in responses {
-        let response = match response {
-            Ok(response) => response,
-            Err(why) => {
-                unknown.get_or_insert(format!("broker {id} was not checked: {why}"));
-                continue;
-            }
-        };
+        let Ok(response) = response else { continue };
         dirs += response.results.len();
         for dir in &response.results {
             faulty.extend(fault_of(dir).map(|is| format!("broker {id}: {} is {is}", dir.log_dir)));
@@ -98,22 +143,33 @@ pub(super) fn checks(responses: &Responses) -> [Check; 3] {
         let limit_ms = response.scrub_interval_ms.saturating_mul(OVERDUE_INTERVALS);
         let late = age_ms.filter(|age| *age > limit_ms.max(OVERDUE_MS_MIN));
         overdue.extend(late.map(|age| format!("broker {id} ({} ago)", seconds(age))));
-        (oldest_ms, unscrubbed) =
-            (oldest_ms.max(age_ms), unscrubbed + usize::from(age_ms.is_none()));
+        oldest_ms = oldest_ms.max(age_ms);
+        if response.scrub_interval_ms < 0 {
+            unscrubbed += 1;
+        } else if age_ms.is_none() {
+            loading = Some(format!("broker {id} has not loaded its scrub results yet"));
+        }
     }
     let oldest = format!("the oldest is {} old", seconds(oldest_ms.unwrap_or(0)));
     let unscrubbed = (unscrubbed > 0)
         .then(|| format!("{unscrubbed} of {} brokers do not scrub", responses.len()));
-    let not_scrubbed = unknown.clone().or(unscrubbed);
+    let scrubs_unknown = unchecked(responses).or(loading);
+    let of_scrubs = |check: Check| {
+        check.unless(Outcome::Skipped, unscrubbed.clone()).unless_unknown(scrubs_unknown.clone())
+    };
     let space = "free twice the reserve, or replace the disk; see `weir cluster directories`";
     let repair = "if this lasts, no intact copy was found; stop the broker and run `weir repair`";
     [
         Check::of("log-directories", &faulty, format!("{dirs} online and not full"), space)
-            .unless_unknown(unknown),
-        Check::of("corrupt-records", &corrupt, "none found by scrubbing".into(), repair)
-            .unless_unknown(not_scrubbed.clone()),
-        Check::of("overdue-scrubs", &overdue, oldest, "raise weir.scrub.max.bytes.per.second")
-            .unless_unknown(not_scrubbed),
+            .unless_unknown(unchecked(responses)),
+        of_scrubs(Check::of("corrupt-records", &corrupt, "none found by scrubbing".into(), repair)),
+        of_scrubs(Check::of(
+            "overdue-scrubs",
+            &overdue,
+            oldest,
+            "raise weir.scrub.max.bytes.per.second",
+        ))
+        .at_most(Outcome::Degraded),
     ]
 }
 
@@ -136,6 +192,18 @@ mod tests {
         assert_eq!(statuses(Ok(response(1 << 30, 150_000))), ["ok"; 3]);
         assert_eq!(statuses(Ok(response(4096, 250_000))), ["failed", "ok", "failed"]);
         assert_eq!(statuses(Ok(response(-1, -1))), ["ok", "unknown", "unknown"]);
+        let of_kafka = DescribeLogDirsResponse { scrub_interval_ms: -1, ..response(-1, -1) };
+        assert_eq!(statuses(Ok(of_kafka)), ["ok", "skipped", "skipped"]);
         assert_eq!(statuses(Err("no response".to_owned())), ["unknown"; 3]);
+    }
+
+    #[test]
+    fn space_check_warns_only_of_a_known_share_below_the_minimum() {
+        let status = |usable_bytes, total_bytes| {
+            let dir = DescribeLogDirsResult { usable_bytes, total_bytes, ..Default::default() };
+            let response = DescribeLogDirsResponse { results: vec![dir], ..Default::default() };
+            space_check(&[(1, Ok(response))].into()).status()
+        };
+        assert_eq!([status(14, 100), status(15, 100), status(-1, -1)], ["warning", "ok", "ok"]);
     }
 }

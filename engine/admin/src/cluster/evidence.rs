@@ -5,14 +5,18 @@
 
 use super::disk_checks::{self, Responses};
 use super::hidden_topics;
-use super::known::all_partitions;
-use super::probe::{self, Controller};
+use super::known::{partitions_of, registered};
+use super::probe::{self, Controller, Probes};
 use crate::failures::join_failures;
+use crate::link::Link;
 use crate::offsets::Partition;
 use client::Cluster;
 use model::ErrorCode;
 use std::collections::BTreeMap;
-use wire::messages::{HiddenTopic, MetadataPartition};
+use wire::ApiKey;
+use wire::messages::{
+    DescribeClusterBroker, HiddenTopic, MetadataBroker, MetadataPartition, MetadataResponse,
+};
 
 /// The reasons against a verdict, each as a resource and an explanation.
 pub(super) type Reasons = Vec<(String, String)>;
@@ -22,26 +26,53 @@ pub(super) fn sentences(reasons: Reasons) -> Vec<String> {
 }
 
 /// The partitions of a cluster, with everything that shows whether their list can be trusted.
-pub(super) struct Evidence {
+pub(crate) struct Evidence {
     /// A replica that its broker cannot serve is neither in the ISR nor the leader.
-    pub(super) partitions: BTreeMap<Partition, MetadataPartition>,
-    pub(super) disks: Responses,
-    pub(super) controller: Controller,
+    pub(crate) partitions: BTreeMap<Partition, MetadataPartition>,
+    /// The registered brokers. Kafka before 4.0 omits the fenced ones.
+    pub(crate) brokers: Vec<DescribeClusterBroker>,
+    pub(crate) disks: Responses,
+    /// Why each of these unfenced brokers has not responded.
+    pub(crate) unreachable: BTreeMap<i32, String>,
+    pub(crate) controller: Controller,
     pub(super) hidden: Vec<HiddenTopic>,
 }
 
 impl Evidence {
     pub(super) async fn gather(cluster: &mut Cluster) -> Result<Self, String> {
-        let mut partitions = all_partitions(cluster, Vec::new()).await?;
-        let (address, settings) = (cluster.any_address().await?, cluster.settings().clone());
-        let (controller, disks) = runtime::both(
-            probe::controller(&address, &settings),
-            disk_checks::describe_all(cluster),
+        let metadata = cluster.metadata(None).await?;
+        let probes = &mut Probes::within(probe::limit(cluster.settings()));
+        Self::complete(cluster, metadata, probes).await
+    }
+
+    /// As `gather`, from the metadata of all topics that `cluster` has just returned.
+    pub(super) async fn complete(
+        cluster: &mut Cluster,
+        metadata: MetadataResponse,
+        probes: &mut Probes,
+    ) -> Result<Self, String> {
+        let advertised = |one: MetadataBroker| DescribeClusterBroker {
+            broker_id: one.node_id,
+            host: one.host,
+            port: one.port,
+            rack: one.rack,
+            is_fenced: false,
+        };
+        let brokers = match cluster.supports(ApiKey::DescribeCluster).await? {
+            true => registered(cluster).await?.1,
+            false => metadata.brokers.iter().cloned().map(advertised).collect(),
+        };
+        let (mut partitions, address) = (partitions_of(metadata)?, cluster.any_address().await?);
+        let link = probes.controller.take().filter(|link| link.address == address);
+        let link = link.unwrap_or_else(|| Link::new(&address, cluster.settings()));
+        let (controller, (disks, unreachable)) = runtime::both(
+            probe::controller(probes.controller.insert(link), probes.limit),
+            disk_checks::describe_on(cluster, &mut probes.brokers, probes.limit),
         )
         .await;
         disk_checks::remove_offline_replicas(&disks, &mut partitions);
-        let hidden = hidden_topics::find(cluster, &disks).await?;
-        Ok(Self { partitions, disks, controller, hidden })
+        let hidden = hidden_topics::find(cluster, &disks, &brokers, &partitions).await?;
+        Ok(Self { partitions, brokers, disks, unreachable, controller, hidden })
     }
 
     /// Fails if a missing permission may hide a replica on a broker for which `is_concerned` holds.

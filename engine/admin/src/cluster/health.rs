@@ -1,29 +1,40 @@
-//! `weir cluster health`: one row for each check, and exit code 1 if any check fails.
+//! The only evaluation of a cluster's health. `weir cluster health` prints one row for each check,
+//! and `weir doctor` and the console show the same checks.
 
 use super::balance_checks;
-use super::check::Check;
-use super::disk_checks::{self, NO_RESPONSE};
+use super::check::{Check, Outcome};
+use super::disk_checks;
 use super::evidence::Evidence;
-use super::known::{effective_min_isr, min_isr_by_topic, out_of_sync_replicas, registered};
-use super::probe::{self, Controller};
+use super::known::{out_of_sync_replicas, under_min_isr};
+use super::probe::{self, Controller, Probes};
 use super::reassignments::ongoing;
 use crate::failures::join_failures;
 use crate::offsets::Partition;
 use crate::view::{Format, View};
-use client::{Cluster, Settings, within};
+use client::{Cluster, within};
 use serde_json::json;
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use wire::ApiKey;
-use wire::messages::MetadataPartition;
+use std::time::Duration;
+use wire::messages::{MetadataPartition, MetadataResponse};
 
 type Partitions = BTreeMap<Partition, MetadataPartition>;
 
+/// Everything from which the checks follow.
+pub(crate) struct Health {
+    /// Its partitions omit the replicas that a reassignment is still adding.
+    pub(crate) evidence: Evidence,
+    /// The fenced brokers, other than shadows.
+    fenced: BTreeSet<i32>,
+    pub(crate) under_replicated: BTreeSet<Partition>,
+    /// The error says why `min.insync.replicas` is unknown.
+    pub(crate) under_min_isr: Result<BTreeSet<Partition>, String>,
+}
+
 pub(super) async fn run(cluster: &mut Cluster, format: Format) -> Result<(), String> {
-    let checks = checks(cluster).await?;
+    let checks = health_checks(cluster, probe::limit(cluster.settings())).await?;
     let mut view = View::new(&["CHECK", "STATUS", "COUNT", "DETAIL"]);
-    for check @ Check { name, affected, detail, .. } in &checks {
-        view.row(vec![json!(name), json!(check.status()), json!(affected), json!(detail)]);
+    for check @ Check { name, affected, .. } in &checks {
+        view.row(vec![json!(name), json!(check.status()), json!(affected), json!(check.detail())]);
     }
     view.show(format);
     verdict(&checks)
@@ -34,7 +45,17 @@ pub(super) async fn run(cluster: &mut Cluster, format: Format) -> Result<(), Str
 /// # Errors
 /// The cluster is not healthy. The text names the failed checks.
 pub async fn check_health(cluster: &mut Cluster) -> Result<(), String> {
-    verdict(&checks(cluster).await?)
+    verdict(&health_checks(cluster, probe::limit(cluster.settings())).await?)
+}
+
+/// Returns the checks of `weir cluster health`. The controller and each broker have `limit` to
+/// respond.
+///
+/// # Errors
+/// The cluster's metadata is unavailable.
+pub async fn health_checks(cluster: &mut Cluster, limit: Duration) -> Result<Vec<Check>, String> {
+    let metadata = cluster.metadata(None).await?;
+    Ok(Health::gather(cluster, metadata, &mut Probes::within(limit)).await?.checks())
 }
 
 fn verdict(checks: &[Check]) -> Result<(), String> {
@@ -44,78 +65,106 @@ fn verdict(checks: &[Check]) -> Result<(), String> {
     join_failures(Vec::from_iter((!failed.is_empty()).then_some(summary)))
 }
 
-async fn checks(cluster: &mut Cluster) -> Result<Vec<Check>, String> {
-    let (nodes, settings) = (cluster.nodes().to_vec(), cluster.settings().clone());
-    let (evidence, mut unreachable) =
-        runtime::both(Evidence::gather(cluster), unreachable_brokers(&nodes, &settings)).await;
-    let Evidence { mut partitions, disks, controller, hidden } = evidence?;
-    // A broker with a stalled disk or shard may still accept connections.
-    for (id, _) in disks.iter().filter(|(_, one)| one.as_ref().is_err_and(|why| why == NO_RESPONSE))
-    {
-        unreachable.entry(*id).or_insert_with(|| NO_RESPONSE.to_owned());
+impl Health {
+    /// `metadata` is that of all topics, which `cluster` has just returned.
+    pub(crate) async fn gather(
+        cluster: &mut Cluster,
+        metadata: MetadataResponse,
+        probes: &mut Probes,
+    ) -> Result<Self, String> {
+        let mut evidence = Evidence::complete(cluster, metadata, probes).await?;
+        let (mut fenced, partitions) = (fenced_brokers(&evidence), &mut evidence.partitions);
+        let is_under_replicated = |one: &MetadataPartition| !out_of_sync_replicas(one).is_empty();
+        // The request may go to the broker that hangs, which must not use up the limit again.
+        let limit = if evidence.unreachable.is_empty() { probes.limit } else { probes.limit / 4 };
+        if matches!(evidence.controller, Controller::Active { .. })
+            && partitions.values().any(is_under_replicated)
+            && let Some(Ok(reassignments)) = within(limit, ongoing(cluster)).await
+        {
+            exclude_reassignments(reassignments, partitions, &mut fenced);
+        }
+        let under_min_isr = under_min_isr(cluster, partitions).await;
+        let under_replicated = partitions.iter().filter(|(_, one)| is_under_replicated(one));
+        let under_replicated = under_replicated.map(|(id, _)| id.clone()).collect();
+        Ok(Self { evidence, fenced, under_replicated, under_min_isr })
     }
-    let unreachable =
-        Vec::from_iter(unreachable.iter().map(|(id, why)| format!("broker {id} ({why})")));
-    let mut fenced = fenced_brokers(cluster, &partitions).await?;
-    let is_active = matches!(controller, Controller::Active(..));
-    let is_stale = matches!(controller, Controller::Missing(_));
-    let of_metadata =
-        |check: Check| check.unless_unknown(is_stale.then(|| "the metadata may be stale".into()));
-    if is_active && partitions.values().any(|one| !out_of_sync_replicas(one).is_empty()) {
-        exclude_reassignments(cluster, &mut partitions, &mut fenced).await;
-    }
-    let fenced: Vec<String> = fenced.iter().map(|id| format!("broker {id}")).collect();
-    let responding = format!("{} responding", cluster.nodes().len());
-    let remedy = "start or unregister each one";
-    let mut checks = vec![
-        controller_check(&controller),
-        of_metadata(Check::of("fenced-brokers", &fenced, "none".into(), remedy)),
-        Check::of("unreachable-brokers", &unreachable, responding, "check process and network"),
-    ];
-    let hidden = Vec::from_iter(hidden.into_iter().map(|topic| topic.name));
-    let of_all_topics = |check| {
-        of_metadata(check)
-            .unless_unknown(hidden.first().map(|_| "the ACLs hide some topics".into()))
-    };
-    checks.extend(partition_checks(cluster, &partitions).await.map(of_all_topics));
-    checks.extend(disk_checks::checks(&disks));
-    checks.extend(
-        balance_checks::run(cluster, partitions, unreachable.is_empty()).await.map(of_metadata),
-    );
-    checks.extend(tiering_check(&disks));
-    if let Controller::Active(_, lagging) = controller {
-        // A combined node is already reported as a broker.
-        let is_broker =
-            |id: &&i32| disks.contains_key(id) || fenced.contains(&format!("broker {id}"));
-        let names = Vec::from_iter(
-            lagging.iter().filter(|id| !is_broker(id)).map(|id| format!("controller {id}")),
+
+    pub(crate) fn checks(&self) -> Vec<Check> {
+        let Evidence { disks, unreachable, controller, hidden, .. } = &self.evidence;
+        let is_stale = matches!(controller, Controller::Missing(_));
+        let of_metadata = |check: Check| {
+            check.unless_unknown(is_stale.then(|| "the metadata may be stale".into()))
+        };
+        let of_all_topics = |check| {
+            of_metadata(check)
+                .unless_unknown(hidden.first().map(|_| "the ACLs hide some topics".into()))
+        };
+        let fenced = Vec::from_iter(self.fenced.iter().map(|id| format!("broker {id}")));
+        let fenced =
+            Check::of("fenced-brokers", &fenced, "none".into(), "start or unregister each one");
+        let unreachable = Check::of(
+            "unreachable-brokers",
+            &Vec::from_iter(unreachable.iter().map(|(id, why)| format!("broker {id} ({why})"))),
+            format!("{} responding", disks.len()),
+            "check the process, its advertised.listeners and the network",
         );
-        let check = Check::of(
-            "lagging-voters",
-            &names,
-            String::new(),
-            "start them before you stop another",
+        let mut checks = vec![
+            controller_check(controller),
+            of_metadata(fenced.at_most(Outcome::Degraded)),
+            unreachable,
+        ];
+        checks.extend(self.partition_checks().map(of_all_topics));
+        checks.extend(disk_checks::checks(disks));
+        checks.extend(balance_checks::checks(&self.evidence).map(of_metadata));
+        checks.push(disk_checks::space_check(disks));
+        checks.extend(tiering_check(disks));
+        checks.extend(voter_check(controller));
+        let hidden = Vec::from_iter(hidden.iter().map(|topic| topic.name.clone()));
+        let remedy = "use a principal with the Describe permission on all topics";
+        checks.extend(
+            Check::if_any("hidden-topics", &hidden, remedy)
+                .map(|one| one.at_most(Outcome::Blocked)),
         );
-        checks.extend((!names.is_empty()).then(|| check.into_warning()));
+        checks
     }
-    let remedy = "use a principal with the Describe permission on all topics";
-    checks
-        .extend(hidden.first().map(|_| Check::of("hidden-topics", &hidden, String::new(), remedy)));
-    Ok(checks)
+
+    fn partition_checks(&self) -> [Check; 3] {
+        let partitions = &self.evidence.partitions;
+        let check = |name, affected: &mut dyn Iterator<Item = &Partition>, flag: &str| {
+            let names = Vec::from_iter(affected.map(|(topic, index)| format!("{topic}-{index}")));
+            let remedy = format!("see `weir cluster partitions {flag}`");
+            Check::of(name, &names, format!("none of {}", partitions.len()), &remedy)
+        };
+        let mut offline = partitions.iter().filter(|(_, one)| one.leader_id < 0).map(|(id, _)| id);
+        let name = "under-min-isr-partitions";
+        [
+            check("offline-partitions", &mut offline, "--offline"),
+            match &self.under_min_isr {
+                Ok(affected) => check(name, &mut affected.iter(), "--under-min-isr"),
+                Err(why) => {
+                    let finding = format!("cannot read min.insync.replicas: {why}");
+                    let remedy = "check that the principal has DescribeConfigs on the topics";
+                    Check::of(name, &[finding], String::new(), remedy).at_most(Outcome::Blocked)
+                }
+            },
+            check(
+                "under-replicated-partitions",
+                &mut self.under_replicated.iter(),
+                "--under-replicated",
+            )
+            .at_most(Outcome::Degraded),
+        ]
+    }
 }
 
 /// Returns `None` for a cluster without an object store.
 fn tiering_check(responses: &disk_checks::Responses) -> Option<Check> {
     responses.values().flatten().find(|response| response.has_store)?;
-    let (mut paused, mut causes, mut unknown) = (Vec::new(), BTreeSet::new(), None);
+    let (mut paused, mut causes) = (Vec::new(), BTreeSet::new());
     for (id, response) in responses {
-        match response {
-            Ok(response) if response.tiering_pause.is_empty() => {}
-            Ok(response) => {
-                paused.push(format!("paused on broker {id}"));
-                causes.insert(response.tiering_pause.as_str());
-            }
-            Err(why) => unknown = Some(format!("broker {id} was not checked: {why}")),
+        for response in response.iter().filter(|response| !response.tiering_pause.is_empty()) {
+            paused.push(format!("paused on broker {id}"));
+            causes.insert(response.tiering_pause.as_str());
         }
     }
     let check = Check::of(
@@ -124,55 +173,48 @@ fn tiering_check(responses: &disk_checks::Responses) -> Option<Check> {
         "no conflict with the store is known".into(),
         &Vec::from_iter(causes).join("; "),
     );
-    Some(check.unless_unknown(unknown))
+    Some(check.at_most(Outcome::Degraded).unless_unknown(disk_checks::unchecked(responses)))
 }
 
 fn controller_check(controller: &Controller) -> Check {
-    let (affected, detail) = match controller {
-        Controller::Active(id, _) => (0, format!("node {id} is the active controller")),
-        Controller::Denied => (1, "this check needs the Describe permission on the cluster".into()),
-        Controller::Missing(why) => {
-            (1, format!("no active controller: {why}; start a majority of the controllers"))
+    let failed =
+        |finding: String, remedy| Check::of("controller", &[finding], String::new(), remedy);
+    match controller {
+        Controller::Active { id, .. } => {
+            Check::of("controller", &[], format!("node {id} is the active controller"), "")
         }
-    };
-    Check::new("controller", affected, detail)
+        Controller::Denied => {
+            let finding = "this check needs the Describe permission on the cluster".to_owned();
+            failed(finding, "grant it to this principal").at_most(Outcome::Blocked)
+        }
+        Controller::Missing(why) => {
+            failed(format!("no active controller: {why}"), "start a majority of the controllers")
+        }
+    }
+}
+
+/// Returns `None` while no voter is known to lag.
+fn voter_check(controller: &Controller) -> Option<Check> {
+    let Controller::Active { lagging, .. } = controller else { return None };
+    let names = Vec::from_iter(lagging.iter().map(|id| format!("controller {id}")));
+    let check = Check::if_any("lagging-voters", &names, "start them before you stop another")?;
+    Some(check.at_most(Outcome::Warning))
 }
 
 /// Kafka before 4.0 does not list fenced brokers, so the replica lists are searched too.
-async fn fenced_brokers(
-    cluster: &mut Cluster,
-    partitions: &Partitions,
-) -> Result<BTreeSet<i32>, String> {
+fn fenced_brokers(Evidence { partitions, brokers, disks, .. }: &Evidence) -> BTreeSet<i32> {
     let replicas = partitions.values().flat_map(|one| one.replica_nodes.iter().copied());
-    let mut fenced: BTreeSet<i32> = replicas.collect();
-    fenced.retain(|id| cluster.address_of(*id).is_none());
-    if cluster.supports(ApiKey::DescribeCluster).await? {
-        let (_, brokers) = registered(cluster).await?;
-        fenced.extend(brokers.iter().filter(|one| one.is_fenced).map(|one| one.broker_id));
-    }
-    Ok(fenced)
-}
-
-async fn unreachable_brokers(nodes: &[client::Node], settings: &Settings) -> BTreeMap<i32, String> {
-    let failures = RefCell::new(BTreeMap::new());
-    let probe = async |node: &client::Node| {
-        if let Err(why) = probe::broker(&node.address, settings).await {
-            failures.borrow_mut().insert(node.id, why);
-        }
-    };
-    runtime::all(nodes.iter().map(&probe).collect()).await;
-    failures.take()
+    let listed = brokers.iter().filter(|one| one.is_fenced).map(|one| one.broker_id);
+    replicas.filter(|id| !disks.contains_key(id)).chain(listed).collect()
 }
 
 /// Removes the replicas that a reassignment is still adding, as Kafka's UnderReplicatedPartitions
 /// metric does. A fenced broker that has only such replicas is a shadow, which always stays fenced.
-async fn exclude_reassignments(
-    cluster: &mut Cluster,
+fn exclude_reassignments(
+    reassignments: BTreeMap<Partition, [Vec<i32>; 3]>,
     partitions: &mut Partitions,
     fenced: &mut BTreeSet<i32>,
 ) {
-    let limit = probe::limit(cluster.settings());
-    let Some(Ok(reassignments)) = within(limit, ongoing(cluster)).await else { return };
     let mut shadows = BTreeSet::new();
     for (id, [_, adding, removing]) in reassignments {
         let Some(one) = partitions.get_mut(&id) else { continue };
@@ -181,33 +223,4 @@ async fn exclude_reassignments(
     }
     let has_replica = |id: &i32| partitions.values().any(|one| one.replica_nodes.contains(id));
     fenced.retain(|id| !shadows.contains(id) || has_replica(id));
-}
-
-async fn partition_checks(cluster: &mut Cluster, partitions: &Partitions) -> [Check; 3] {
-    let names = |is_affected: &dyn Fn(&Partition, &MetadataPartition) -> bool| -> Vec<String> {
-        let affected = partitions.iter().filter(|(id, one)| is_affected(id, one));
-        affected.map(|((topic, index), _)| format!("{topic}-{index}")).collect()
-    };
-    let check = |name, affected: Vec<String>, flag: &str| {
-        let remedy = format!("see `weir cluster partitions {flag}`");
-        Check::of(name, &affected, format!("none of {}", partitions.len()), &remedy)
-    };
-    let lacking = partitions
-        .iter()
-        .filter(|(_, one)| !out_of_sync_replicas(one).is_empty())
-        .map(|(id, _)| id);
-    let name = "under-min-isr-partitions";
-    let under_min_isr = match min_isr_by_topic(cluster, lacking).await {
-        Ok(min) => {
-            let affected = names(&|id, one| one.isr_nodes.len() < effective_min_isr(&min, id, one));
-            check(name, affected, "--under-min-isr")
-        }
-        Err(why) => Check::new(name, 1, format!("cannot read min.insync.replicas: {why}")),
-    };
-    let under_replicated = names(&|_, one| !out_of_sync_replicas(one).is_empty());
-    [
-        check("offline-partitions", names(&|_, one| one.leader_id < 0), "--offline"),
-        under_min_isr,
-        check("under-replicated-partitions", under_replicated, "--under-replicated"),
-    ]
 }

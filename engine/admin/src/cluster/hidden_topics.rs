@@ -1,14 +1,16 @@
 //! Finds the topics that the ACLs remove from this client's metadata without an error.
 
 use super::disk_checks::Responses;
-use super::known::registered;
 use crate::failures::format_error;
-use crate::sizes;
-use client::Cluster;
+use crate::offsets::Partition;
+use client::{Cluster, infer_hidden_topics};
 use model::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::ApiKey;
-use wire::messages::{DescribeAclsRequest, DescribeAclsResponse, HiddenTopic};
+use wire::messages::{
+    DescribeAclsRequest, DescribeAclsResponse, DescribeClusterBroker, HiddenTopic,
+    MetadataPartition,
+};
 
 /// Kafka's codes in ACL filters.
 const ANY: i8 = 1;
@@ -21,46 +23,40 @@ const PROBE: &str = "weir-permission-probe";
 pub(super) async fn find(
     cluster: &mut Cluster,
     disks: &Responses,
+    brokers: &[DescribeClusterBroker],
+    visible: &BTreeMap<Partition, MetadataPartition>,
 ) -> Result<Vec<HiddenTopic>, String> {
     match disks.values().flatten().max_by_key(|one| (one.reports_hidden, one.hidden.len())) {
         Some(response) if response.reports_hidden => Ok(response.hidden.clone()),
-        Some(_) => infer(cluster, disks).await,
+        Some(_) => infer(cluster, disks, brokers, visible).await,
         // The caller reports why no broker has described its log directories.
         None => Ok(Vec::new()),
     }
 }
 
-/// Requests the metadata of each topic that a log directory holds. A broker that cannot list all its
-/// directories may hold any topic, so one name for each pattern of the ACLs stands in for those.
-async fn infer(cluster: &mut Cluster, disks: &Responses) -> Result<Vec<HiddenTopic>, String> {
+/// A broker that cannot list all its log directories may hold any topic, so one name for each
+/// pattern of the ACLs stands in for those.
+async fn infer(
+    cluster: &mut Cluster,
+    disks: &Responses,
+    brokers: &[DescribeClusterBroker],
+    visible: &BTreeMap<Partition, MetadataPartition>,
+) -> Result<Vec<HiddenTopic>, String> {
     let Some(examples) = example_names(cluster).await? else { return Ok(Vec::new()) };
-    let (sizes, _) = sizes::by_broker(cluster).await;
-    let mut holders: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
-    for (id, replicas) in &sizes {
-        replicas
-            .keys()
-            .for_each(|(topic, _)| _ = holders.entry(topic.clone()).or_default().insert(*id));
+    let log_dirs =
+        Vec::from_iter(disks.iter().filter_map(|(id, one)| Some((*id, one.as_ref().ok()?))));
+    let mut unlisted = BTreeSet::from_iter(brokers.iter().map(|one| one.broker_id));
+    for (id, response) in &log_dirs {
+        if response.results.iter().all(|dir| dir.error_code == 0) {
+            unlisted.remove(id);
+        }
     }
-    let mut unlisted: BTreeSet<i32> = disks.keys().copied().collect();
-    if cluster.supports(ApiKey::DescribeCluster).await? {
-        unlisted.extend(registered(cluster).await?.1.iter().map(|one| one.broker_id));
-    }
-    unlisted.retain(|id| {
-        let mut dirs = disks.get(id).into_iter().flatten().flat_map(|one| &one.results);
-        !sizes.contains_key(id) || dirs.any(|dir| dir.error_code != 0)
-    });
-    for name in examples.into_iter().filter(|_| !unlisted.is_empty()) {
-        holders.entry(name).or_default().extend(&unlisted);
-    }
-    let topics = cluster.metadata(Some(holders.keys().cloned().collect())).await?.topics;
-    let denied = topics
-        .into_iter()
-        .filter(|one| one.error_code == ErrorCode::TopicAuthorizationFailed.code());
-    let hidden =
-        denied.filter_map(|one| holders.remove_entry(&one.name?)).map(|(name, brokers)| {
-            HiddenTopic { name: name.replace(PROBE, "*"), brokers: Vec::from_iter(brokers) }
-        });
-    Ok(hidden.collect())
+    let guess = |name| HiddenTopic { name, brokers: unlisted.iter().copied().collect() };
+    let guesses = examples.into_iter().filter(|_| !unlisted.is_empty()).map(guess).collect();
+    let is_visible = |name: &str| visible.contains_key(&(name.to_owned(), 0));
+    let mut hidden = infer_hidden_topics(cluster, &log_dirs, guesses, is_visible).await?;
+    hidden.iter_mut().for_each(|topic| topic.name = topic.name.replace(PROBE, "*"));
+    Ok(hidden)
 }
 
 /// A topic name for each set of ACLs that can apply, or `None` without an authorizer.

@@ -5,7 +5,7 @@ use crate::failures;
 use crate::failures::format_error;
 use crate::offsets::Partition;
 use crate::view::warn;
-use client::Cluster;
+use client::{Cluster, isr};
 use model::ErrorCode;
 use model::text::printable;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use std::io::Write;
 use wire::ApiKey;
 use wire::messages::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest,
-    DescribeQuorumResponse, DescribedQuorumPartition, MetadataPartition,
+    DescribeQuorumResponse, DescribedQuorumPartition, MetadataPartition, MetadataResponse,
 };
 
 /// The timeout of requests to the controller.
@@ -44,7 +44,13 @@ pub(super) async fn all_partitions(
     cluster: &mut Cluster,
     topics: Vec<String>,
 ) -> Result<BTreeMap<Partition, MetadataPartition>, String> {
-    let metadata = cluster.metadata((!topics.is_empty()).then_some(topics)).await?;
+    partitions_of(cluster.metadata((!topics.is_empty()).then_some(topics)).await?)
+}
+
+/// Fails if the metadata has an error for a topic.
+pub(super) fn partitions_of(
+    metadata: MetadataResponse,
+) -> Result<BTreeMap<Partition, MetadataPartition>, String> {
     let mut found = BTreeMap::new();
     for topic in metadata.topics {
         let name = topic.name.unwrap_or_default();
@@ -65,8 +71,7 @@ pub(super) fn print_note(text: &str) {
 }
 
 pub(super) fn out_of_sync_replicas(partition: &MetadataPartition) -> Vec<i32> {
-    let missing = |id: &&i32| !partition.isr_nodes.contains(id);
-    partition.replica_nodes.iter().filter(missing).copied().collect()
+    isr::out_of_sync(&partition.replica_nodes, &partition.isr_nodes).collect()
 }
 
 /// Returns `min.insync.replicas` for the topics of these partitions. A topic is omitted if the
@@ -91,7 +96,7 @@ pub(super) fn effective_min_isr(
     id: &Partition,
     one: &MetadataPartition,
 ) -> usize {
-    min.get(&id.0).copied().unwrap_or(1).min(one.replica_nodes.len())
+    isr::effective_min(min.get(&id.0).copied().unwrap_or(1), &one.replica_nodes)
 }
 
 /// The active controller's description of the quorum, or the error that came in its place. There is
@@ -132,7 +137,7 @@ pub(super) fn now_ms(quorum: &DescribedQuorumPartition) -> i64 {
 
 /// The voters that have not been caught up with the metadata log for some seconds.
 pub(super) fn lagging_voters(quorum: &DescribedQuorumPartition) -> impl Iterator<Item = i32> {
-    let since_ms = now_ms(quorum) - CURRENT_WITHIN_MS;
+    let since_ms = now_ms(quorum).saturating_sub(CURRENT_WITHIN_MS);
     let lagging =
         quorum.current_voters.iter().filter(move |one| one.last_caught_up_timestamp < since_ms);
     lagging.map(|one| one.replica_id)
@@ -147,7 +152,7 @@ pub(super) async fn under_min_isr(
         all.iter().filter(|(_, one)| !out_of_sync_replicas(one).is_empty()).collect();
     let min = min_isr_by_topic(cluster, lacking.iter().map(|(id, _)| *id)).await?;
     let too_few = |(id, one): &(&Partition, &MetadataPartition)| {
-        one.isr_nodes.len() < effective_min_isr(&min, id, one)
+        isr::is_under_min(min.get(&id.0).copied().unwrap_or(1), &one.replica_nodes, &one.isr_nodes)
     };
     Ok(lacking.into_iter().filter(too_few).map(|(id, _)| id.clone()).collect())
 }

@@ -2,10 +2,10 @@
 
 pub(crate) mod balance;
 mod balance_checks;
-mod check;
+pub(crate) mod check;
 mod controllers;
 mod directories;
-mod disk_checks;
+pub(crate) mod disk_checks;
 mod elections;
 mod evidence;
 mod free_space;
@@ -14,7 +14,7 @@ mod hidden_topics;
 mod known;
 mod plan_dirs;
 mod plan_file;
-mod probe;
+pub(crate) mod probe;
 mod progress;
 mod reassign;
 mod reassignments;

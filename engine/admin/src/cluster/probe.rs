@@ -2,14 +2,15 @@
 //!
 //! A broker serves its last metadata indefinitely, so only a request that reaches the controller
 //! shows that the metadata is current. A broker retries such a request for a long time when the
-//! quorum is lost, so each probe has its own connection and a short limit.
+//! quorum is lost, so the probes have their own connections and a short limit.
 
 use super::known::lagging_voters;
+use crate::link::Link;
 use crate::view::warn;
-use client::{Connection, Settings, within};
+use client::{Settings, within};
 use model::ErrorCode;
+use std::collections::BTreeMap;
 use std::time::Duration;
-use wire::ApiKey;
 use wire::messages::{
     DescribeQuorumRequest, DescribeQuorumResponse, MetadataRequest, MetadataResponse,
 };
@@ -17,14 +18,30 @@ use wire::messages::{
 const DEFAULT_LIMIT: Duration = Duration::from_secs(3);
 
 /// What a broker's response shows about the controller.
-pub(super) enum Controller {
-    /// The node id of the active controller, and the voters that lag behind it. A standalone broker
-    /// is its own controller.
-    Active(i32, Vec<i32>),
+pub(crate) enum Controller {
+    /// The active controller, the voters, and those that lag behind it. A standalone broker is its
+    /// own controller.
+    Active { id: i32, voters: Vec<i32>, lagging: Vec<i32> },
     /// The ACLs deny DescribeQuorum.
     Denied,
     /// The reason why no active controller is known.
     Missing(String),
+}
+
+/// The connections and the time limit of the probes. A caller that probes repeatedly keeps them.
+pub(crate) struct Probes {
+    /// The time that the controller and each broker have to respond.
+    pub(super) limit: Duration,
+    /// The connection to the broker that forwards DescribeQuorum.
+    pub(super) controller: Option<Link>,
+    /// The connection to each broker, by address.
+    pub(crate) brokers: BTreeMap<String, Link>,
+}
+
+impl Probes {
+    pub(crate) fn within(limit: Duration) -> Self {
+        Self { limit, controller: None, brokers: BTreeMap::new() }
+    }
 }
 
 /// The time for one probe. It leaves most of the command's timeout for its other requests.
@@ -33,48 +50,41 @@ pub(super) fn limit(settings: &Settings) -> Duration {
     settings.request_timeout.map_or(DEFAULT_LIMIT, third)
 }
 
-/// Queries the controller through the broker at `address`.
-pub(super) async fn controller(address: &str, settings: &Settings) -> Controller {
-    let limit = limit(settings);
-    match within(limit, query_controller(address, settings)).await {
+/// Queries the controller through a broker.
+pub(super) async fn controller(link: &mut Link, limit: Duration) -> Controller {
+    match within(limit, query_controller(link)).await {
         Some(outcome) => outcome.unwrap_or_else(Controller::Missing),
-        None => Controller::Missing(format!("no controller responded within {limit:?}")),
+        None => Controller::Missing(format!("no controller responded within {limit:.1?}")),
     }
 }
 
-async fn query_controller(address: &str, settings: &Settings) -> Result<Controller, String> {
-    let mut connection = Connection::open(address, settings).await?;
-    let mut lagging = Vec::new();
-    let (error_code, leader_id) = if connection.version(ApiKey::DescribeQuorum, i16::MAX).is_ok() {
-        let response: DescribeQuorumResponse =
-            connection.request(&DescribeQuorumRequest::of_metadata()).await?;
+async fn query_controller(link: &mut Link) -> Result<Controller, String> {
+    let (mut voters, mut lagging) = (Vec::new(), Vec::new());
+    let described: Option<DescribeQuorumResponse> =
+        link.request_if_supported(&DescribeQuorumRequest::of_metadata()).await?;
+    let (error_code, id) = if let Some(response) = described {
         let quorum = response.metadata().filter(|_| response.error_code == 0);
+        voters.extend(quorum.iter().flat_map(|one| &one.current_voters).map(|one| one.replica_id));
         lagging.extend(quorum.into_iter().flat_map(lagging_voters));
         quorum.map_or((response.error_code, -1), |quorum| (quorum.error_code, quorum.leader_id))
     } else {
         // Kafka with ZooKeeper names its controller in the metadata.
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-        (0, connection.request::<_, MetadataResponse>(&request).await?.controller_id)
+        (0, link.request::<_, MetadataResponse>(&request).await?.controller_id)
     };
     match ErrorCode::from_code(error_code) {
-        ErrorCode::None if leader_id >= 0 => Ok(Controller::Active(leader_id, lagging)),
+        ErrorCode::None if id >= 0 => Ok(Controller::Active { id, voters, lagging }),
         ErrorCode::None => Err("the broker knows no controller".to_owned()),
         ErrorCode::ClusterAuthorizationFailed => Ok(Controller::Denied),
         error => Err(format!("DescribeQuorum failed with {}", error.name())),
     }
 }
 
-/// Connects to a broker and authenticates.
-pub(super) async fn broker(address: &str, settings: &Settings) -> Result<(), String> {
-    let limit = limit(settings);
-    let timed_out = || format!("{address} did not respond within {limit:?}");
-    within(limit, Connection::open(address, settings)).await.ok_or_else(timed_out)??;
-    Ok(())
-}
-
 /// Prints a warning if the broker at `address` reaches no controller.
 pub(super) async fn warn_if_stale(address: &str, settings: &Settings) {
-    if let Controller::Missing(why) = controller(address, settings).await {
+    if let Controller::Missing(why) =
+        controller(&mut Link::new(address, settings), limit(settings)).await
+    {
         warn(&format!(
             "the metadata of broker {address} may be stale: {why}; run `weir cluster health`"
         ));

@@ -1,5 +1,6 @@
 //! One sample of a cluster. A value that the cluster did not report is `None`, never zero.
 
+use crate::cluster::check::Check;
 use runtime::clock::Nanos;
 use std::collections::BTreeMap;
 use std::ops::Add;
@@ -17,8 +18,14 @@ pub(super) struct Snapshot {
     pub(super) brokers: BTreeMap<i32, Broker>,
     pub(super) topics: BTreeMap<String, Topic>,
     pub(super) groups: BTreeMap<String, Group>,
-    /// Sentences about rack violations and imbalanced brokers.
-    pub(super) imbalances: Vec<String>,
+    /// The checks of `weir cluster health`.
+    pub(super) checks: Vec<Check>,
+    /// Why the sample has no checks.
+    pub(super) health_error: Option<String>,
+    /// Whether the metadata may be stale, because no active controller responded.
+    pub(super) is_stale: bool,
+    /// The number of partitions below `min.insync.replicas`.
+    pub(super) under_min_isr: Option<usize>,
     /// Sentences about the parts of the sample that are missing.
     pub(super) warnings: Vec<String>,
 }
@@ -27,8 +34,6 @@ pub(super) struct Snapshot {
 pub(super) struct Controller {
     pub(super) id: Option<i32>,
     pub(super) voters: Vec<i32>,
-    /// Why no active controller responded.
-    pub(super) error: Option<String>,
 }
 
 #[derive(Default)]
@@ -45,7 +50,7 @@ pub(super) struct Broker {
 pub(super) struct Directory {
     pub(super) path: String,
     pub(super) is_online: bool,
-    pub(super) is_cordoned: bool,
+    pub(super) is_low_on_space: bool,
     pub(super) bytes: i64,
     pub(super) total_bytes: Option<i64>,
     pub(super) free_bytes: Option<i64>,
@@ -55,8 +60,6 @@ pub(super) struct Directory {
 pub(super) struct Topic {
     pub(super) is_internal: bool,
     pub(super) error: Option<String>,
-    /// `min.insync.replicas`, which is read only for a topic with under-replicated partitions.
-    pub(super) min_isr: Option<usize>,
     pub(super) partitions: BTreeMap<i32, Partition>,
 }
 
@@ -65,6 +68,7 @@ pub(super) struct Partition {
     pub(super) leader: Option<i32>,
     pub(super) replicas: Vec<i32>,
     pub(super) isr: Vec<i32>,
+    pub(super) is_under_replicated: bool,
     pub(super) start: Option<i64>,
     pub(super) end: Option<i64>,
     /// The size of the largest replica.
@@ -121,6 +125,10 @@ impl Snapshot {
         self.topics.get(topic)?.partitions.get(index)
     }
 
+    pub(super) fn partition_mut(&mut self, topic: &str, index: i32) -> Option<&mut Partition> {
+        self.topics.get_mut(topic)?.partitions.get_mut(&index)
+    }
+
     /// Every partition, with the name of its topic and its index.
     pub(super) fn partitions(&self) -> impl Iterator<Item = (&str, i32, &Partition)> {
         self.topics.iter().flat_map(|(name, topic)| {
@@ -132,25 +140,5 @@ impl Snapshot {
 impl Topic {
     pub(super) fn rate(&self) -> Option<f64> {
         total(self.partitions.values().map(|partition| partition.rate))
-    }
-
-    /// Whether a partition has a leader, but too few in-sync replicas for `acks=all`.
-    pub(super) fn is_under_min_isr(&self, partition: &Partition) -> bool {
-        let needed = self.min_isr.unwrap_or(1).min(partition.replicas.len());
-        partition.leader.is_some() && partition.isr.len() < needed
-    }
-}
-
-impl Partition {
-    pub(super) fn is_under_replicated(&self) -> bool {
-        self.replicas.iter().any(|replica| !self.isr.contains(replica))
-    }
-}
-
-impl Directory {
-    pub(super) fn is_low_on_space(&self) -> bool {
-        const FREE_SHARE_MIN: f64 = 0.15;
-        let space = self.free_bytes.zip(self.total_bytes);
-        space.is_some_and(|(free, total)| (free as f64) < total as f64 * FREE_SHARE_MIN)
     }
 }

@@ -7,6 +7,7 @@ use super::token::Token;
 use crate::quota::{DescribeError, Quota};
 use client::Settings;
 use deserializer::Registry;
+use runtime::clock;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -65,6 +66,13 @@ impl Console {
         let up = snapshot.brokers.values().filter(|one| !one.is_fenced && one.error.is_none());
         let addresses = up.filter_map(|broker| broker.address.as_deref());
         addresses.chain([self.bootstrap.as_str()]).collect::<Vec<_>>().join(",")
+    }
+
+    /// Whether the last attempt to sample failed, or the next sample is overdue.
+    pub(super) fn is_outdated(&self) -> bool {
+        let age_ms = clock::unix_ms().saturating_sub(self.latest().time_ms);
+        let limit = self.interval * 2 + self.settings.timeout();
+        self.error.borrow().is_some() || age_ms > limit.as_millis() as i64
     }
 
     /// The last successful sample, or an empty one.

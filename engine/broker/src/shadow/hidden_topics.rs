@@ -1,9 +1,8 @@
 //! Finds the topics that the source's ACLs remove from its metadata.
 
 use crate::replication::source::Source;
-use client::{ClientError, Cluster};
+use client::{ClientError, Cluster, infer_hidden_topics};
 use config::logging::warning;
-use model::ErrorCode;
 use std::collections::BTreeSet;
 use wire::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
@@ -14,14 +13,12 @@ pub(super) async fn find(
 ) -> Result<Vec<String>, ClientError> {
     let request = DescribeLogDirsRequest::default();
     let responses = cluster.request_all::<_, DescribeLogDirsResponse>(&request).await;
-    let dirs = responses.into_iter().flat_map(|(_, response)| response).flat_map(|one| one.results);
-    let mut absent: BTreeSet<String> =
-        dirs.flat_map(|dir| dir.topics).map(|topic| topic.name).collect();
-    source.topics.values().for_each(|topic| _ = absent.remove(&*topic.name));
-    // A topic may also be absent because it is being created or deleted.
-    let mut topics = cluster.metadata(Some(Vec::from_iter(absent))).await?.topics;
-    topics.retain(|topic| topic.error_code == ErrorCode::TopicAuthorizationFailed.code());
-    let names: Vec<String> = topics.into_iter().filter_map(|topic| topic.name).collect();
+    let log_dirs = responses.iter().filter_map(|(node, one)| Some((node.id, one.as_ref().ok()?)));
+    let visible = BTreeSet::from_iter(source.topics.values().map(|topic| &*topic.name));
+    let is_visible = |name: &str| visible.contains(name);
+    let hidden =
+        infer_hidden_topics(cluster, &Vec::from_iter(log_dirs), Vec::new(), is_visible).await?;
+    let names = Vec::from_iter(hidden.into_iter().map(|topic| topic.name));
     if !names.is_empty() {
         warning!(
             "The source's ACLs hide topics, which the shadow does not copy.",

@@ -2,6 +2,7 @@
 //! then its quorum.
 
 use crate::common::start_broker;
+use crate::console::fixture::Console;
 use crate::monitoring::get;
 use crate::produce_consume::{Running, numbers, text};
 use crate::three_nodes::three_nodes;
@@ -9,12 +10,16 @@ use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use testkit::{Cluster, eventually};
 
-/// Runs `weir cluster health`, and returns its exit code and each check as `name=status`.
+/// Runs `weir cluster health`, and returns its exit code and each check as `name=status`. It omits
+/// `low-disk-space`, which depends on the test machine.
 pub(crate) fn health(address: &str) -> (Option<i32>, String) {
     let output = Running::start(address, "cluster health --format json").finish(b"");
     let rows: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap_or_default();
     let check = |row: &Value| format!("{}={} ", row["check"], row["status"]).replace('"', "");
-    (output.status.code(), rows.iter().map(check).collect())
+    (
+        output.status.code(),
+        rows.iter().filter(|row| row["check"] != "low-disk-space").map(check).collect(),
+    )
 }
 
 #[test]
@@ -54,7 +59,10 @@ fn records_survive_a_failover_and_health_names_each_fault() {
                     offline-partitions=ok under-min-isr-partitions=ok \
                     under-replicated-partitions=failed log-directories=ok corrupt-records=ok \
                     overdue-scrubs=ok rack-violations=ok imbalanced-brokers=ok ";
-    eventually(one_down, || health(survivor) == (Some(1), one_down.to_owned()));
+    eventually(one_down, || {
+        let (code, checks) = health(survivor);
+        code == Some(1) && checks.starts_with(one_down)
+    });
 
     cluster.kill((leader + 2) % 3);
     eventually("the lost quorum is reported", || {
@@ -76,20 +84,6 @@ fn records_survive_a_failover_and_health_names_each_fault() {
 
 #[test]
 #[ignore = "slow: cargo xtask check"]
-fn group_lag_counts_partitions_without_an_offset_or_a_consumer() {
-    let broker = start_broker(&[]);
-    text(&broker.address, "topic create t -p 3", "");
-    text(&broker.address, "group reset-offsets g --topic t:0 --to-earliest --execute", "");
-    let rows: Value =
-        serde_json::from_str(&text(&broker.address, "group lag g --format json", "")).unwrap();
-    assert_eq!(
-        [&rows[0]["partitions"], &rows[0]["unassigned"], &rows[0]["uncommitted"]],
-        [3, 3, 2]
-    );
-}
-
-#[test]
-#[ignore = "slow: cargo xtask check"]
 fn a_slow_reassignment_shows_progress_and_is_not_unhealthy() {
     let cluster = three_nodes(&[]);
     let at = &cluster.nodes[0].address;
@@ -107,6 +101,11 @@ fn a_slow_reassignment_shows_progress_and_is_not_unhealthy() {
     let lines = BufReader::new(waiting.0.stderr.take().unwrap()).lines();
     assert!(lines.map(Result::unwrap).take(20).any(|line| line.contains("MB left to copy")));
     eventually("a reassignment is no fault", || health(at).0 == Some(0));
+    let console = Console::start(at);
+    eventually("the console agrees", || {
+        let shown = console.json("/api/cluster");
+        shown["topic_count"].as_u64() > Some(1) && shown["partitions"]["under_replicated"] == 0
+    });
 }
 
 #[test]

@@ -214,7 +214,7 @@ fn doctor_reports_settings_that_differ_between_brokers_and_a_broker_that_hangs()
     report
         .expect("ok", "cluster.broker", &second.address)
         .expect("ok", "cluster.quorum", "node 1")
-        .expect("ok", "cluster.partitions", "2 partitions")
+        .expect("ok", "cluster.partitions", "offline-partitions: none of 2")
         .expect("warn", "cluster.settings", "message.max.bytes");
     assert!(!report.json.to_string().contains("dir.owner"), "-b alone checks only the cluster");
     runtime::process::pause(second.pid());

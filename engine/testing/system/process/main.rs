@@ -30,6 +30,7 @@ mod failed_directories;
 mod fetch;
 mod full_disk;
 mod groups;
+mod health_agreement;
 mod host_limits;
 mod http_proxy;
 mod io_backend;

@@ -14,7 +14,7 @@ use testkit::eventually;
 const OFTEN: &str = "weir.scrub.interval.ms=200";
 
 /// A bit on the disk that the test has flipped.
-struct Flipped {
+pub(crate) struct Flipped {
     path: PathBuf,
     position: usize,
     intact: u8,
@@ -47,7 +47,7 @@ impl Flipped {
 }
 
 /// Flips a bit of the record at offset 45, which is in the batch of offsets 40 to 49.
-fn flip_record(broker: &TieredBroker) -> Flipped {
+pub(crate) fn flip_record(broker: &TieredBroker) -> Flipped {
     let value = String::from_utf8(broker.written[45].1.clone()).unwrap();
     Flipped::within(&broker.dir.path().join("data/partitions"), "log", &value)
 }

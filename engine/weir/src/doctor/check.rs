@@ -2,8 +2,7 @@
 
 use std::sync::mpsc::Sender;
 
-/// `weir doctor` warns about a volume that has less than this percentage of its space free.
-pub(super) const FREE_PERCENT_MIN: u64 = 15;
+pub(super) use admin::FREE_PERCENT_MIN;
 
 /// The verdict of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,20 +6,17 @@ use super::check::{Check, Findings, count};
 use super::cluster_state::{self, BrokerSettings};
 use super::job::time_until;
 use client::{ClientError, ErrorKind};
-use client::{Connection, Settings, within};
+use client::{Cluster, Connection, Settings, within};
 use model::ErrorCode;
 use model::text::{REDACTED, is_secret_name, printable, redacted};
 use runtime::clock::Nanos;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use wire::messages::{
-    DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsEntry, DescribeConfigsRequest,
-    DescribeConfigsResource, DescribeConfigsResponse, DescribeConfigsResult,
-    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    DescribeConfigsEntry, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
     Message, MetadataRequest, MetadataResponse,
 };
 
-const RESOURCE_TOPIC: i8 = 2;
 const RESOURCE_BROKER: i8 = 4;
 const BROKER: &str = "cluster.broker";
 
@@ -57,34 +54,30 @@ impl Probe<'_> {
         let Some((address, metadata)) = self.bootstrap(servers).await else { return };
         let brokers = metadata.brokers.iter();
         let brokers = join_all(brokers.map(|one| self.broker(one.node_id, &one.host, one.port)));
-        let quorum = DescribeQuorumRequest::of_metadata();
-        let quorum = self.request::<_, DescribeQuorumResponse>(address, &quorum, self.finish_by);
-        let partitions = async {
-            let (fenced, min_isr) =
-                runtime::both(self.fenced(address), self.min_isr(address, &metadata)).await;
-            let (min_isr, unknown) = match min_isr {
-                Ok(known) => (known, None),
-                Err(why) => {
-                    let check =
-                        cluster_state::unknown("cluster.partitions", "min.insync.replicas", &why);
-                    (BTreeMap::new(), Some(check))
-                }
-            };
-            let mut checks = cluster_state::partitions(&metadata, &min_isr);
-            checks.extend(unknown);
-            (fenced, checks)
-        };
-        let (brokers, (quorum, (fenced, partitions))) =
-            runtime::both(brokers, runtime::both(quorum, partitions)).await;
+        let (brokers, health) = runtime::both(brokers, self.health(address)).await;
         let (checks, settings): (Vec<_>, Vec<_>) = brokers.into_iter().unzip();
         let settings: Vec<BrokerSettings> = settings.into_iter().flatten().collect();
-        let quorum = cluster_state::quorum(quorum);
-        let partitions = cluster_state::unless_stale(&quorum, partitions);
-        let checks = (checks.into_iter().flatten().chain(fenced))
-            .chain([quorum])
-            .chain(partitions)
-            .chain(cluster_state::agreement(&settings));
+        let checks =
+            checks.into_iter().flatten().chain(health).chain(cluster_state::agreement(&settings));
         checks.for_each(|check| self.findings.add(check));
+    }
+
+    /// Runs the checks of `weir cluster health`.
+    async fn health(&self, address: &str) -> Vec<Check> {
+        let limit = time_until(self.finish_by);
+        let checks = async {
+            let mut cluster = Cluster::open_first(address, &self.settings).await?;
+            // The rest of the time is for the requests that follow a broker's timeout.
+            admin::health_checks(&mut cluster, time_until(self.finish_by) * 2 / 3).await
+        };
+        let timed_out = || Err(format!("the checks did not finish within {limit:.1?}"));
+        match within(limit, checks).await.unwrap_or_else(timed_out) {
+            Ok(checks) => checks.iter().map(cluster_state::of_health).collect(),
+            Err(why) => {
+                let value = format!("the health of the cluster is unknown: {why}");
+                vec![Check::fail("cluster", value, "check the broker's log, or raise --timeout")]
+            }
+        }
     }
 
     /// Sends one request on a new connection.
@@ -105,11 +98,7 @@ impl Probe<'_> {
     async fn bootstrap<'s>(&self, servers: &'s str) -> Option<(&'s str, MetadataResponse)> {
         const NAME: &str = "cluster.bootstrap";
         const REMEDY: &str = "check the address, the broker's log and --command-config";
-        let request = MetadataRequest {
-            topics: None,
-            allow_auto_topic_creation: false,
-            ..Default::default()
-        };
+        let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
         let fetch =
             |server| self.request::<_, MetadataResponse>(server, &request, self.bootstrap_by);
         let responses = join_all(servers.split(',').map(fetch)).await;
@@ -138,19 +127,22 @@ impl Probe<'_> {
     /// Checks one broker at its advertised address, and returns its settings.
     async fn broker(&self, id: i32, host: &str, port: i32) -> (Vec<Check>, Option<BrokerSettings>) {
         let address = host_and_port(host, port);
-        let configs = describe_configs(RESOURCE_BROKER, [id.to_string()], None);
-        let configs =
-            self.request::<_, DescribeConfigsResponse>(&address, &configs, self.finish_by);
-        let dirs = DescribeLogDirsRequest { topics: Some(Vec::new()), with_health: true };
-        let dirs = self.request::<_, DescribeLogDirsResponse>(&address, &dirs, self.finish_by);
-        let (configs, dirs) = runtime::both(configs, dirs).await;
-        let result = match configs {
+        let resource = DescribeConfigsResource {
+            resource_type: RESOURCE_BROKER,
+            resource_name: id.to_string(),
+            configuration_keys: None,
+        };
+        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+        let unknown = |why: ClientError| {
+            let what = format!("the settings of broker {id}");
+            cluster_state::unknown("cluster.settings", &what, &why)
+        };
+        let response =
+            self.request::<_, DescribeConfigsResponse>(&address, &request, self.finish_by);
+        let result = match response.await {
             Ok(response) => response.results.into_iter().next().unwrap_or_default(),
-            Err(why) => {
-                let remedy =
-                    "start the broker, or correct its advertised.listeners or the firewall";
-                return (vec![Check::fail(BROKER, format!("broker {id}: {why}"), remedy)], None);
-            }
+            // The health checks report a broker that is unreachable.
+            Err(why) => return (vec![unknown(why)], None),
         };
         let error = ErrorCode::from_code(result.error_code);
         // A broker describes only its own configuration.
@@ -160,10 +152,8 @@ impl Probe<'_> {
             return (vec![Check::fail(BROKER, value, remedy)], None);
         }
         let mut checks = vec![Check::ok(BROKER, format!("broker {id} responds at {address}"))];
-        checks.extend(cluster_state::directories(id, dirs));
         if error != ErrorCode::None {
-            let what = format!("the settings of broker {id}");
-            checks.push(cluster_state::unknown("cluster.settings", &what, &error.into()));
+            checks.push(unknown(error.into()));
             return (checks, None);
         }
         let values: BTreeMap<_, _> = result.configs.into_iter().map(without_secret).collect();
@@ -195,61 +185,6 @@ impl Probe<'_> {
         };
         let (address, folder) = (host_and_port(host, port), format!("broker-{id}"));
         bundle::metrics(&address, &folder, true, self.finish_by, self.findings).await
-    }
-
-    /// A warning for each registered broker that the metadata omits because it is fenced.
-    async fn fenced(&self, address: &str) -> Vec<Check> {
-        let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-        let remedy = "start the broker, or remove it with `weir cluster unregister`";
-        match self.request::<_, DescribeClusterResponse>(address, &request, self.finish_by).await {
-            Ok(response) => (response.brokers.iter().filter(|broker| broker.is_fenced))
-                .map(|one| {
-                    Check::warn(BROKER, format!("broker {} is fenced", one.broker_id), remedy)
-                })
-                .collect(),
-            Err(why) => vec![cluster_state::unknown(BROKER, "fenced brokers", &why)],
-        }
-    }
-
-    /// The `min.insync.replicas` of each topic with an under-replicated partition, where it is
-    /// known.
-    async fn min_isr(
-        &self,
-        address: &str,
-        metadata: &MetadataResponse,
-    ) -> Result<BTreeMap<String, usize>, ClientError> {
-        let topics = metadata.topics.iter();
-        let affected =
-            topics.filter(|topic| topic.partitions.iter().any(cluster_state::lacks_replicas));
-        let names = affected.filter_map(|topic| topic.name.clone());
-        let request = describe_configs(RESOURCE_TOPIC, names, Some("min.insync.replicas"));
-        if request.resources.is_empty() {
-            return Ok(BTreeMap::new());
-        }
-        let response =
-            self.request::<_, DescribeConfigsResponse>(address, &request, self.finish_by);
-        let value = |one: DescribeConfigsResult| {
-            let min = one.configs.first().and_then(|entry| entry.value.as_ref()?.parse().ok());
-            let min = min.ok_or_else(|| ErrorCode::from_code(one.error_code))?;
-            Ok((one.resource_name, min))
-        };
-        response.await?.results.into_iter().map(value).collect()
-    }
-}
-
-fn describe_configs(
-    resource_type: i8,
-    names: impl IntoIterator<Item = String>,
-    key: Option<&str>,
-) -> DescribeConfigsRequest {
-    let resource = |resource_name| DescribeConfigsResource {
-        resource_type,
-        resource_name,
-        configuration_keys: key.map(|key| vec![key.to_owned()]),
-    };
-    DescribeConfigsRequest {
-        resources: names.into_iter().map(resource).collect(),
-        ..Default::default()
     }
 }
 

@@ -3,11 +3,11 @@
 use super::commands::command;
 use super::fields::{history, merged, partition};
 use super::{groups, topics};
-use crate::ui::health::{self, PartitionCounts, Severity};
+use crate::ui::health::{self, Problem, Severity};
 use crate::ui::history::Series;
 use crate::ui::http::{Failure, Status};
 use crate::ui::lag::Progress;
-use crate::ui::snapshot::{Broker, Snapshot, total};
+use crate::ui::snapshot::{Broker, Partition, Snapshot, total};
 use crate::ui::state::Console;
 use serde_json::{Value, json};
 
@@ -16,18 +16,15 @@ const PARTITIONS_SHOWN: usize = 1000;
 
 pub(super) fn overview(console: &Console) -> Value {
     let snapshot = console.latest();
-    let problems = match (&*console.error.borrow(), console.snapshot.borrow().is_some()) {
-        (Some(why), _) => vec![(Severity::Critical, format!("The cluster is unreachable: {why}."))],
-        (None, false) => vec![(Severity::Warning, "The cluster has not responded yet.".to_owned())],
-        (None, true) => health::problems(&snapshot),
-    };
-    let worst = problems.iter().map(|(severity, _)| *severity).max();
-    let problems = problems
-        .iter()
-        .map(|(severity, text)| json!({ "severity": severity.name(), "text": text }));
-    let counts = PartitionCounts::of(&snapshot);
+    let problems = health::problems(console);
+    let worst = problems.first().map(|problem| problem.severity);
+    let problems = problems.iter().map(|Problem { severity, check, text }| {
+        json!({ "severity": severity.name(), "check": check, "text": text })
+    });
+    let count =
+        |is: fn(&Partition) -> bool| snapshot.partitions().filter(|(.., one)| is(one)).count();
     let mut unhealthy: Vec<_> = (snapshot.partitions())
-        .filter(|(_, _, one)| one.leader.is_none() || one.is_under_replicated())
+        .filter(|(_, _, one)| one.leader.is_none() || one.is_under_replicated)
         .collect();
     unhealthy.sort_by_key(|(topic, _, _)| topics::is_listed_last(&snapshot, topic));
     let unhealthy = unhealthy.into_iter().map(|(topic, index, one)| partition(topic, index, one));
@@ -41,13 +38,13 @@ pub(super) fn overview(console: &Console) -> Value {
         "problems": problems.collect::<Value>(),
         "controller": { "id": snapshot.controller.id, "voters": snapshot.controller.voters },
         "brokers": brokers.collect::<Value>(),
-        "is_stale": snapshot.controller.error.is_some(),
+        "is_stale": snapshot.is_stale,
         "topic_count": snapshot.topics.len(),
         "partitions": {
-            "total": counts.total,
-            "offline": counts.offline,
-            "under_replicated": counts.under_replicated,
-            "under_min_isr": counts.under_min_isr,
+            "total": count(|_| true),
+            "offline": count(|one| one.leader.is_none()),
+            "under_replicated": count(|one| one.is_under_replicated),
+            "under_min_isr": snapshot.under_min_isr,
         },
         "unhealthy_partitions": unhealthy.take(PARTITIONS_SHOWN).collect::<Value>(),
         "group_count": groups.len(),
@@ -82,7 +79,7 @@ fn broker_row(snapshot: &Snapshot, id: i32, broker: &Broker) -> Value {
             "bytes": directory.bytes,
             "total_bytes": directory.total_bytes,
             "free_bytes": directory.free_bytes,
-            "low_on_space": directory.is_low_on_space(),
+            "low_on_space": directory.is_low_on_space,
         })
     });
     let partitions = || snapshot.topics.values().flat_map(|topic| topic.partitions.values());

@@ -82,7 +82,7 @@ fn row(console: &Console, name: &str, topic: &Topic, readers: &Readers<'_>) -> V
         "partition_count": topic.partitions.len(),
         "replication_factor": partitions().map(|one| one.replicas.len()).min(),
         "offline_partitions": partitions().filter(|one| one.leader.is_none()).count(),
-        "under_replicated_partitions": partitions().filter(|one| one.is_under_replicated()).count(),
+        "under_replicated_partitions": partitions().filter(|one| one.is_under_replicated).count(),
         "records": total(partitions().map(|one| Some((one.end? - one.start?).max(0)))),
         "bytes": total(partitions().map(|one| one.bytes)),
         "records_in_per_second": rounded(topic.rate()),

@@ -1,15 +1,14 @@
-//! One broker's part of a sample: its groups, the offsets of its leaders, and its disks.
+//! One broker's part of a sample: its groups, and the offsets of its leaders.
 
 use super::groups;
 use crate::link::Link;
-use crate::ui::snapshot::{Directory, Group, Partition, Snapshot};
+use crate::ui::snapshot::{Group, Partition, Snapshot};
 use model::ErrorCode;
 use std::collections::BTreeMap;
 use wire::ApiKey;
 use wire::messages::{
-    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, ListGroupsRequest,
-    ListGroupsResponse, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse,
-    ListOffsetsTopic,
+    ListGroupsRequest, ListGroupsResponse, ListOffsetsPartition, ListOffsetsRequest,
+    ListOffsetsResponse, ListOffsetsTopic,
 };
 
 const LATEST: i64 = -1;
@@ -18,13 +17,12 @@ const EARLIEST: i64 = -2;
 /// The responses of one broker. After a failure the broker gets no more requests in this sample.
 pub(super) struct Probe {
     id: i32,
-    pub(super) link: Link,
+    link: Link,
     error: Option<String>,
     warning: Option<String>,
     groups: BTreeMap<String, Group>,
     ends: ListOffsetsResponse,
     starts: ListOffsetsResponse,
-    directories: Vec<DescribeLogDirsResult>,
 }
 
 impl Probe {
@@ -37,7 +35,6 @@ impl Probe {
             groups: BTreeMap::new(),
             ends: ListOffsetsResponse::default(),
             starts: ListOffsetsResponse::default(),
-            directories: Vec::new(),
         }
     }
 
@@ -71,24 +68,22 @@ impl Probe {
     async fn try_read_logs(&mut self, snapshot: &Snapshot) -> Result<(), String> {
         self.ends = self.link.request(&offsets_request(snapshot, self.id, LATEST)).await?;
         self.starts = self.link.request(&offsets_request(snapshot, self.id, EARLIEST)).await?;
-        let request = DescribeLogDirsRequest::default();
-        let response: Option<DescribeLogDirsResponse> =
-            self.link.request_if_supported(&request).await?;
-        self.directories = response.map(|response| response.results).unwrap_or_default();
         Ok(())
     }
 
-    /// Adds the responses to the snapshot, and returns the connection if it still works.
-    pub(super) fn merge_into(self, snapshot: &mut Snapshot) -> Option<Link> {
+    /// Adds the responses to the snapshot, and returns the connection.
+    pub(super) fn merge_into(self, snapshot: &mut Snapshot) -> Link {
         snapshot.groups.extend(self.groups);
         snapshot.warnings.extend(self.warning);
         merge_offsets(snapshot, self.ends, |partition| &mut partition.end);
         merge_offsets(snapshot, self.starts, |partition| &mut partition.start);
-        let directories =
-            self.directories.into_iter().map(|one| merge_directory(snapshot, one)).collect();
-        let broker = snapshot.brokers.entry(self.id).or_default();
-        (broker.directories, broker.error) = (directories, self.error);
-        broker.error.is_none().then_some(self.link)
+        if let Some(why) = &self.error {
+            snapshot
+                .warnings
+                .push(format!("Broker {} did not report its offsets: {why}.", self.id));
+        }
+        snapshot.brokers.entry(self.id).or_default().error = self.error;
+        self.link
     }
 }
 
@@ -119,27 +114,5 @@ fn merge_offsets(
                 *field(partition) = Some(result.offset);
             }
         }
-    }
-}
-
-fn merge_directory(snapshot: &mut Snapshot, directory: DescribeLogDirsResult) -> Directory {
-    let mut bytes = 0;
-    for described in directory.topics {
-        let mut topic = snapshot.topics.get_mut(&described.name);
-        for replica in described.partitions {
-            bytes += replica.partition_size;
-            let index = replica.partition_index;
-            if let Some(partition) = topic.as_mut().and_then(|one| one.partitions.get_mut(&index)) {
-                partition.bytes = partition.bytes.max(Some(replica.partition_size));
-            }
-        }
-    }
-    Directory {
-        path: directory.log_dir,
-        is_online: directory.error_code == 0,
-        bytes,
-        is_cordoned: directory.is_cordoned,
-        total_bytes: Some(directory.total_bytes).filter(|bytes| *bytes >= 0),
-        free_bytes: Some(directory.usable_bytes).filter(|bytes| *bytes >= 0),
     }
 }

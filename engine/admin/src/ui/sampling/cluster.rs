@@ -1,27 +1,31 @@
-//! Takes one sample: the metadata from any broker, then the rest from all brokers in parallel.
+//! Takes one sample: the cluster's health, then the groups and offsets from all brokers in parallel.
+//!
+//! The brokers, partitions and disks of a sample come from the responses that the health checks
+//! have gathered, so nothing is requested twice.
 
 use super::broker::Probe;
+use crate::cluster::disk_checks::is_low_on_space;
+use crate::cluster::health::Health;
+use crate::cluster::probe::{self, Probes};
 use crate::link::Link;
-use crate::ui::snapshot::{Broker, Controller, Partition, Snapshot, Topic};
-use client::Settings;
+use crate::ui::snapshot::{Broker, Controller, Directory, Partition, Snapshot, Topic};
+use client::{Cluster, Settings};
 use model::ErrorCode;
 use runtime::clock;
-use std::collections::{BTreeMap, BTreeSet};
-use wire::messages::{
-    DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest,
-    DescribeConfigsResource, DescribeConfigsResponse, DescribeQuorumRequest,
-    DescribeQuorumResponse, MetadataPartition, MetadataRequest, MetadataResponse, MetadataTopic,
-};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use wire::messages::{DescribeLogDirsResult, MetadataPartition, MetadataResponse, MetadataTopic};
 
-const RESOURCE_TOPIC: i8 = 2;
+/// The connections are renewed after about this time, because an open connection hides that a
+/// broker rejects new ones.
+const RENEW_AFTER: Duration = Duration::from_secs(30);
 
 pub(super) struct Sampler {
-    bootstrap: Vec<String>,
+    bootstrap: String,
     settings: Settings,
-    /// The connection that last provided metadata.
-    metadata: Option<Link>,
-    /// The connections to the brokers that responded in the last sample, by address.
-    brokers: BTreeMap<String, Link>,
+    /// The client that last provided metadata.
+    cluster: Option<Cluster>,
+    probes: Probes,
     /// The addresses in the last metadata.
     advertised: Vec<String>,
 }
@@ -29,59 +33,52 @@ pub(super) struct Sampler {
 impl Sampler {
     pub(super) fn new(bootstrap: &str, settings: &Settings) -> Self {
         Self {
-            bootstrap: bootstrap.split(',').map(|address| address.trim().to_owned()).collect(),
-            settings: settings.clone(),
-            metadata: None,
-            brokers: BTreeMap::new(),
+            bootstrap: bootstrap.to_owned(),
+            settings: Settings { renew_after: Some(RENEW_AFTER), ..settings.clone() },
+            cluster: None,
+            probes: Probes::within(settings.timeout()),
             advertised: Vec::new(),
         }
     }
 
     /// Fails only if no broker provides metadata. Other failures are part of the snapshot.
     pub(super) async fn sample(&mut self) -> Result<Snapshot, String> {
-        let (mut link, metadata) = self.load_metadata().await?;
-        let controller_id = Some(metadata.controller_id).filter(|id| *id >= 0);
-        let mut snapshot = snapshot_of(metadata);
-        let mut probes = Vec::new();
-        for (id, broker) in &snapshot.brokers {
-            let Some(address) = &broker.address else { continue };
-            let link = self.brokers.remove(address);
-            probes
-                .push(Probe::new(*id, link.unwrap_or_else(|| Link::new(address, &self.settings))));
+        let (mut cluster, metadata) = self.load_metadata().await?;
+        let (mut snapshot, nodes) = (snapshot_of(metadata.clone()), cluster.nodes().to_vec());
+        self.advertised = nodes.iter().map(|node| node.address.clone()).collect();
+        match Health::gather(&mut cluster, metadata, &mut self.probes).await {
+            Ok(health) => add_health(&mut snapshot, health),
+            Err(why) => (snapshot.health_error, snapshot.is_stale) = (Some(why), true),
         }
-        self.advertised = probes.iter().map(|probe| probe.link.address.clone()).collect();
-        if let Err(why) = add_details(&mut link, &mut snapshot).await {
-            snapshot.warnings.push(format!("Fenced brokers or ISR minimums are unknown: {why}."));
+        self.cluster = Some(cluster);
+        let mut probes = Vec::new();
+        for node in nodes.iter().filter(|node| snapshot.brokers[&node.id].error.is_none()) {
+            let link = self.probes.brokers.remove(&node.address);
+            let link = link.unwrap_or_else(|| Link::new(&node.address, &self.settings));
+            probes.push(Probe::new(node.id, link));
         }
         // Groups come first, so that no committed offset is newer than its partition's end offset.
-        let groups = runtime::all(probes.iter_mut().map(Probe::read_groups).collect());
-        (snapshot.controller, ()) =
-            runtime::both(controller(&mut link, controller_id), groups).await;
+        runtime::all(probes.iter_mut().map(Probe::read_groups).collect()).await;
         (snapshot.time_ms, snapshot.taken_at) = (clock::unix_ms(), clock::now());
         runtime::all(probes.iter_mut().map(|probe| probe.read_logs(&snapshot)).collect()).await;
-        let responsive = probes.into_iter().filter_map(|probe| probe.merge_into(&mut snapshot));
-        self.brokers = responsive.map(|link| (link.address.clone(), link)).collect();
-        self.metadata = Some(link);
+        let links = probes.into_iter().map(|probe| probe.merge_into(&mut snapshot));
+        self.probes.brokers = links.map(|link| (link.address.clone(), link)).collect();
         Ok(snapshot)
     }
 
-    async fn load_metadata(&mut self) -> Result<(Link, MetadataResponse), String> {
-        let request = MetadataRequest {
-            topics: None,
-            allow_auto_topic_creation: false,
-            ..Default::default()
-        };
-        let addresses = self.brokers.keys().chain(&self.bootstrap).chain(&self.advertised);
-        let others = addresses.map(|address| Link::new(address, &self.settings));
-        let links: Vec<Link> = self.metadata.take().into_iter().chain(others).collect();
-        let (mut tried, mut failures) = (BTreeSet::new(), Vec::new());
-        for mut link in links.into_iter().filter(|link| tried.insert(link.address.clone())) {
-            match link.request(&request).await {
-                Ok(metadata) => return Ok((link, metadata)),
-                Err(why) => failures.push(why),
-            }
+    async fn load_metadata(&mut self) -> Result<(Cluster, MetadataResponse), String> {
+        if let Some(mut cluster) = self.cluster.take()
+            && let Ok(metadata) = cluster.metadata(None).await
+        {
+            return Ok((cluster, metadata));
         }
-        Err(failures.join("; "))
+        let bootstrap = self.bootstrap.split(',').map(str::trim);
+        let mut servers = Vec::from_iter(bootstrap.chain(self.advertised.iter().map(|one| &**one)));
+        let mut seen = BTreeSet::new();
+        servers.retain(|address| seen.insert(*address));
+        let mut cluster = Cluster::open_first(&servers.join(","), &self.settings).await?;
+        let metadata = cluster.metadata(None).await?;
+        Ok((cluster, metadata))
     }
 }
 
@@ -115,60 +112,54 @@ fn topic_of(topic: MetadataTopic) -> (String, Topic) {
     let described = Topic {
         is_internal: topic.is_internal,
         error: (error != ErrorCode::None).then(|| format!("{}: {}", error.name(), error.meaning())),
-        min_isr: None,
         partitions: topic.partitions.into_iter().map(partition).collect(),
     };
     (topic.name.unwrap_or_default(), described)
 }
 
-/// Adds the fenced brokers, and `min.insync.replicas` of the under-replicated topics.
-async fn add_details(link: &mut Link, snapshot: &mut Snapshot) -> Result<(), String> {
-    let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-    let cluster: Option<DescribeClusterResponse> = link.request_if_supported(&request).await?;
-    for broker in cluster.into_iter().flat_map(|all| all.brokers).filter(|one| one.is_fenced) {
+fn add_health(snapshot: &mut Snapshot, health: Health) {
+    snapshot.checks = health.checks();
+    let Health { evidence, under_replicated, under_min_isr, .. } = health;
+    snapshot.under_min_isr = under_min_isr.ok().map(|partitions| partitions.len());
+    snapshot.is_stale = matches!(evidence.controller, probe::Controller::Missing(_));
+    if let probe::Controller::Active { id, voters, .. } = evidence.controller {
+        snapshot.controller = Controller { id: Some(id), voters };
+    }
+    for (id, served) in evidence.partitions {
+        let Some(partition) = snapshot.partition_mut(&id.0, id.1) else { continue };
+        partition.leader = partition.leader.filter(|_| served.leader_id >= 0);
+        partition.isr = served.isr_nodes;
+        partition.is_under_replicated = under_replicated.contains(&id);
+    }
+    for broker in evidence.brokers.into_iter().filter(|one| one.is_fenced) {
         let (address, rack) = (Some(address(&broker.host, broker.port)), broker.rack);
         let fenced = Broker { address, rack, is_fenced: true, ..Broker::default() };
         snapshot.brokers.insert(broker.broker_id, fenced);
     }
-    let resources: Vec<_> = (snapshot.topics.iter())
-        .filter(|(_, topic)| topic.partitions.values().any(Partition::is_under_replicated))
-        .map(|(name, _)| DescribeConfigsResource {
-            resource_type: RESOURCE_TOPIC,
-            resource_name: name.clone(),
-            configuration_keys: Some(vec!["min.insync.replicas".to_owned()]),
-        })
-        .collect();
-    for resources in resources.chunks(500) {
-        let request =
-            DescribeConfigsRequest { resources: resources.to_vec(), ..Default::default() };
-        let response: DescribeConfigsResponse = link.request(&request).await?;
-        for result in response.results {
-            let Some(topic) = snapshot.topics.get_mut(&result.resource_name) else { continue };
-            topic.min_isr = result.configs.first().and_then(|one| one.value.as_ref()?.parse().ok());
-        }
+    for (id, response) in evidence.disks {
+        let described = response.into_iter().flat_map(|response| response.results);
+        let directories = described.map(|one| merge_directory(snapshot, one)).collect();
+        let broker = snapshot.brokers.entry(id).or_default();
+        (broker.directories, broker.error) = (directories, evidence.unreachable.get(&id).cloned());
     }
-    Ok(())
 }
 
-/// In a KRaft cluster the controller id of the metadata is an arbitrary broker, so it counts only
-/// where there is no quorum to describe.
-async fn controller(link: &mut Link, id_in_metadata: Option<i32>) -> Controller {
-    let failed = |why: String| Controller { error: Some(why), ..Controller::default() };
-    let response: DescribeQuorumResponse =
-        match link.request_if_supported(&DescribeQuorumRequest::of_metadata()).await {
-            Ok(Some(response)) => response,
-            Ok(None) => return Controller { id: id_in_metadata, ..Controller::default() },
-            Err(why) => return failed(why),
-        };
-    let quorum = response.metadata();
-    let error = ErrorCode::from_code(quorum.map_or(response.error_code, |one| one.error_code));
-    match (quorum, error) {
-        (Some(quorum), ErrorCode::None) => Controller {
-            id: Some(quorum.leader_id),
-            voters: quorum.current_voters.iter().map(|voter| voter.replica_id).collect(),
-            error: None,
-        },
-        (_, ErrorCode::None | ErrorCode::ClusterAuthorizationFailed) => Controller::default(),
-        (_, error) => failed(error.name().to_owned()),
+fn merge_directory(snapshot: &mut Snapshot, directory: DescribeLogDirsResult) -> Directory {
+    let mut bytes = 0;
+    for topic in &directory.topics {
+        for replica in &topic.partitions {
+            bytes += replica.partition_size;
+            if let Some(partition) = snapshot.partition_mut(&topic.name, replica.partition_index) {
+                partition.bytes = partition.bytes.max(Some(replica.partition_size));
+            }
+        }
+    }
+    Directory {
+        is_online: directory.error_code == 0,
+        is_low_on_space: is_low_on_space(&directory),
+        bytes,
+        total_bytes: Some(directory.total_bytes).filter(|bytes| *bytes >= 0),
+        free_bytes: Some(directory.usable_bytes).filter(|bytes| *bytes >= 0),
+        path: directory.log_dir,
     }
 }

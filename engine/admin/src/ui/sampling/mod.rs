@@ -4,7 +4,6 @@
 //! changes state.
 
 mod ages;
-mod balance;
 mod broker;
 mod cluster;
 mod groups;
@@ -32,7 +31,6 @@ pub(super) async fn run(console: Rc<Console>) {
         match sampler.sample().await {
             Ok(mut snapshot) => {
                 trends.derive(&mut snapshot);
-                snapshot.imbalances = balance::imbalances(&snapshot);
                 ages.fill_in(&console, &mut snapshot).await;
                 console.history.borrow_mut().push(snapshot.time_ms, history::points(&snapshot));
                 let snapshot = Rc::new(snapshot);

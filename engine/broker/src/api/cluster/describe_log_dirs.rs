@@ -109,8 +109,8 @@ async fn add_health(
     response.has_store = held.node().tiers();
     response.tiering_pause = held.tiering_stalls().await;
     let scrubbed = held.node().scrub.state();
-    if let Some((state, interval)) = scrubbed.as_ref().zip(held.node().config.scrub_interval) {
-        response.scrub_age_ms = scrub_status::age_ms(state);
+    if let Some(interval) = held.node().config.scrub_interval {
+        response.scrub_age_ms = scrubbed.as_ref().map_or(-1, scrub_status::age_ms);
         response.scrub_interval_ms = interval.as_millis() as i64;
     }
     let mut state = scrubbed.unwrap_or_default();

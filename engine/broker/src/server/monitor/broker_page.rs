@@ -11,6 +11,7 @@ use crate::server::monitor::shard_link::ShardLink;
 use crate::server::monitor::status::Status;
 use crate::shard::node::Node;
 use crate::shard::shard::Shard;
+use client::isr;
 use coordinator::TransactionCoordinator;
 use metadata::image::{MetadataImage, NO_LEADER, PartitionImage};
 use model::{BrokerId, TopicId};
@@ -152,13 +153,10 @@ fn put_connections(node: &Node, out: &mut String) {
     }
 }
 
-/// Writes the counts of this broker's partitions, such as the led and the under-replicated ones. As
-/// in Kafka, the effective `min.insync.replicas` is at most the replication factor.
+/// Writes the counts of this broker's partitions, such as the led and the under-replicated ones.
 fn put_partitions(image: &MetadataImage, me: BrokerId, out: &mut String) {
     let topics = image.by_id.values();
-    let all = topics.flat_map(|topic| {
-        topic.partitions.iter().map(|one| (topic.in_sync_min.min(one.replicas.len()), one))
-    });
+    let all = topics.flat_map(|topic| topic.partitions.iter().map(|one| (topic.in_sync_min, one)));
     let here: Vec<_> = all.filter(|(_, one)| one.replicas.contains(&me)).collect();
     let led = |is_counted: &dyn Fn(usize, &PartitionImage) -> bool| {
         here.iter().filter(|(min, one)| one.leader == me && is_counted(*min, one)).count()
@@ -177,9 +175,18 @@ fn put_partitions(image: &MetadataImage, me: BrokerId, out: &mut String) {
     for (name, count) in [
         ("weir_partitions", here.len()),
         ("weir_partitions_led", led(&|_, _| true)),
-        ("weir_partitions_under_replicated", led(&|_, one| one.in_sync.len() < one.replicas.len())),
-        ("weir_partitions_under_min_in_sync", led(&|min, one| one.in_sync.len() < min)),
-        ("weir_partitions_at_min_in_sync", led(&|min, one| one.in_sync.len() == min)),
+        (
+            "weir_partitions_under_replicated",
+            led(&|_, one| isr::is_under_replicated(&one.replicas, &one.in_sync)),
+        ),
+        (
+            "weir_partitions_under_min_in_sync",
+            led(&|min, one| isr::is_under_min(min, &one.replicas, &one.in_sync)),
+        ),
+        (
+            "weir_partitions_at_min_in_sync",
+            led(&|min, one| one.in_sync.len() == isr::effective_min(min, &one.replicas)),
+        ),
         ("weir_partitions_with_unsynced_copies", led(&|_, one| !one.in_sync.iter().all(fsyncs))),
         ("weir_partitions_rack_violations", led(&|_, one| violates_racks(one))),
         (

@@ -26,17 +26,17 @@ pub(super) const BINARY_BYTES: usize = 1024 * 1024;
 pub(super) const EXPLANATION: &str =
     "billing is 3 h behind: 0/s in, 0/s out, 3 of 5 partitions have no consumer";
 
-pub(super) struct Console {
+pub(crate) struct Console {
     pub(super) child: Process,
     pub(super) address: String,
 }
 
 impl Console {
-    pub(super) fn start(bootstrap: &str) -> Self {
+    pub(crate) fn start(bootstrap: &str) -> Self {
         Self::start_with(bootstrap, &[])
     }
 
-    pub(super) fn start_with(bootstrap: &str, flags: &[&str]) -> Self {
+    pub(crate) fn start_with(bootstrap: &str, flags: &[&str]) -> Self {
         let mut command = Command::new(WEIR);
         command
             .args(["ui", "--listen", "127.0.0.1:0", "--interval", "200ms", "-b", bootstrap])
@@ -64,7 +64,7 @@ impl Console {
         self.exchange(&format!("GET {path} HTTP/1.1\r\nHost: {}", self.address))
     }
 
-    pub(super) fn json(&self, path: &str) -> Value {
+    pub(crate) fn json(&self, path: &str) -> Value {
         serde_json::from_str(&self.get(path).2).unwrap()
     }
 

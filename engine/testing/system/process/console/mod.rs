@@ -6,7 +6,7 @@ mod api;
 mod browser;
 mod decoding;
 mod decoding_limits;
-mod fixture;
+pub(crate) mod fixture;
 mod page;
 mod quotas;
 mod registry_stub;
