@@ -2,9 +2,9 @@
 
 use super::failures::{ask_every_broker, format_error, join_failures};
 use super::group_changes::{To, delete, delete_offsets, reset};
-use super::group_state::{Assigned, GroupView, described, position};
+use super::group_state::{Assigned, described};
 use super::lag::{self, PartitionLag};
-use super::offsets::{EARLIEST, LATEST, Lookups, Partition, offline_coordinators};
+use super::offsets::{EARLIEST, LATEST, Lookups, offline_coordinators};
 use super::offsets_file;
 use super::share_group;
 use super::units;
@@ -12,7 +12,6 @@ use super::view::{Format, View, print_line};
 use clap::{ArgGroup, Args, Subcommand};
 use client::Cluster;
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use wire::messages::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
@@ -191,7 +190,7 @@ async fn list_groups(
     join_failures(failures)
 }
 
-const OFFSET_COLUMNS: [&str; 10] = [
+const OFFSET_COLUMNS: [&str; 11] = [
     "GROUP",
     "TOPIC",
     "PARTITION",
@@ -202,45 +201,8 @@ const OFFSET_COLUMNS: [&str; 10] = [
     "HOST",
     "CLIENT-ID",
     "DELETED-UNREAD",
+    "UNCOMMITTED-RECORDS",
 ];
-
-/// The group, and its lag in each partition that has a committed offset or a consumer.
-async fn lags(
-    cluster: &mut Cluster,
-    group: &str,
-    lookups: &mut Lookups,
-) -> Result<(GroupView, Vec<PartitionLag>), String> {
-    let shown = described(cluster, group).await?;
-    let position = position(cluster, group, shown.is_share).await?;
-    // Several members of a share group may have a partition. One of them is shown.
-    let mut owners = BTreeMap::new();
-    for (owner, member) in shown.members.iter().enumerate() {
-        for (topic, indexes) in member.assigned.iter().flatten() {
-            owners.extend(indexes.iter().map(|index| ((topic.clone(), *index), owner)));
-        }
-    }
-    let mut partitions: Vec<Partition> = position.keys().chain(owners.keys()).cloned().collect();
-    partitions.sort();
-    partitions.dedup();
-    let ends = lookups.list(cluster, &partitions, LATEST).await?;
-    let starts = lookups.list(cluster, &partitions, EARLIEST).await?;
-    let lag = |partition: Partition| {
-        let (current, end) = (position.get(&partition), ends.get(&partition).copied());
-        let up_to = |offset: Option<&i64>| Some((offset? - current?.start).max(0));
-        let reported = current.and_then(|current| current.lag);
-        PartitionLag {
-            committed: current.map(|current| current.start),
-            end,
-            lag: reported.or(up_to(end.as_ref())),
-            deleted: up_to(starts.get(&partition)),
-            owner: owners.get(&partition).copied(),
-            partition,
-        }
-    };
-    let lags: Vec<PartitionLag> = partitions.into_iter().map(lag).collect();
-    lag::warn_of_deleted(group, &lags);
-    Ok((shown, lags))
-}
 
 async fn lag_by_topic(
     cluster: &mut Cluster,
@@ -256,11 +218,8 @@ async fn lag_by_topic(
     }
     let mut view = lag::view();
     for group in groups {
-        failures.extend(match lags(cluster, &group, &mut lookups).await {
-            Ok((shown, partitions)) => {
-                let partitions = lag::with_unread(cluster, partitions).await?;
-                lag::add_rows(&mut view, &group, &shown.state, &partitions)
-            }
+        failures.extend(match lag::of_group(cluster, &group, &mut lookups).await {
+            Ok((shown, partitions)) => lag::add_rows(&mut view, &group, &shown.state, &partitions),
             Err(why) => vec![why],
         });
     }
@@ -277,26 +236,30 @@ async fn describe(
     let mut view = View::new(&OFFSET_COLUMNS);
     let (mut lookups, mut failures) = (Lookups::default(), Vec::new());
     for group in groups {
-        let (shown, partitions) = match lags(cluster, &group, &mut lookups).await {
+        let (shown, partitions) = match lag::of_group(cluster, &group, &mut lookups).await {
             Ok(found) => found,
             Err(why) => {
                 failures.push(why);
                 continue;
             }
         };
-        for PartitionLag { partition, committed, end, lag, deleted, owner } in partitions {
+        for PartitionLag { partition, offsets, lag, owner } in partitions {
+            if offsets.committed.is_none() && owner.is_none() && lag.uncommitted == Some(0) {
+                continue;
+            }
             let owner = owner.map(|index| &shown.members[index]);
             view.row(vec![
                 json!(group),
                 json!(partition.0),
                 json!(partition.1),
-                json!(committed),
-                json!(end),
-                json!(lag),
+                json!(offsets.committed),
+                json!(offsets.end),
+                json!(lag.records),
                 json!(owner.map(|member| &member.member_id)),
                 json!(owner.map(|member| &member.client_host)),
                 json!(owner.map(|member| &member.client_id)),
-                json!(deleted),
+                json!(lag.deleted),
+                json!(lag.uncommitted),
             ]);
         }
         if format == Format::Table && shown.members.is_empty() {

@@ -1,57 +1,86 @@
-//! The lag of groups, summed for each topic.
+//! Reads the lag of a group in each partition, and sums it for each topic.
 
-use super::offsets::Partition;
+use super::group_state::{GroupView, described, position};
+use super::offsets::{EARLIEST, LATEST, Lookups, Partition};
 use super::view::{View, warn};
 use client::Cluster;
+use client::lag::{Lag, Offsets, Total};
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A group's progress in one partition.
 pub(super) struct PartitionLag {
     pub(super) partition: Partition,
-    pub(super) committed: Option<i64>,
-    pub(super) end: Option<i64>,
-    /// The offsets from `committed` to `end`, as in Kafka. It is unknown without one of them.
-    pub(super) lag: Option<i64>,
-    /// The part of the lag below the log start offset, which the group can never read.
-    pub(super) deleted: Option<i64>,
+    pub(super) offsets: Offsets,
+    pub(super) lag: Lag,
     /// The index of a member to which the partition is assigned.
     pub(super) owner: Option<usize>,
 }
 
-/// Adds the partitions of the same topics that have neither a committed offset nor a consumer.
-pub(super) async fn with_unread(
+/// Returns the group, and its lag in all partitions of the topics in which it has a committed offset
+/// or a consumer. The partitions are sorted.
+pub(super) async fn of_group(
     cluster: &mut Cluster,
-    mut lags: Vec<PartitionLag>,
-) -> Result<Vec<PartitionLag>, String> {
-    let known: BTreeSet<Partition> = lags.iter().map(|one| one.partition.clone()).collect();
-    let topics: BTreeSet<String> = known.iter().map(|(topic, _)| topic.clone()).collect();
-    if topics.is_empty() {
-        return Ok(lags);
+    group: &str,
+    lookups: &mut Lookups,
+) -> Result<(GroupView, Vec<PartitionLag>), String> {
+    let shown = described(cluster, group).await?;
+    let position = position(cluster, group, shown.is_share).await?;
+    // Several members of a share group may have a partition. One of them is shown.
+    let mut owners = BTreeMap::new();
+    for (owner, member) in shown.members.iter().enumerate() {
+        for (topic, indexes) in member.assigned.iter().flatten() {
+            owners.extend(indexes.iter().map(|index| ((topic.clone(), *index), owner)));
+        }
     }
-    for topic in cluster.metadata(Some(topics.into_iter().collect())).await?.topics {
-        let name = topic.name.unwrap_or_default();
-        let all = topic.partitions.iter().map(|one| (name.clone(), one.partition_index));
-        lags.extend(all.filter(|partition| !known.contains(partition)).map(|partition| {
-            PartitionLag {
-                partition,
-                committed: None,
-                end: None,
-                lag: None,
-                deleted: None,
-                owner: None,
-            }
-        }));
-    }
-    lags.sort_by(|a, b| a.partition.cmp(&b.partition));
-    Ok(lags)
+    let known = position.keys().chain(owners.keys()).cloned().collect();
+    let partitions = with_rest_of_topics(cluster, known).await?;
+    let ends = lookups.list(cluster, &partitions, LATEST).await?;
+    let starts = lookups.list(cluster, &partitions, EARLIEST).await?;
+    let lag = |partition: Partition| {
+        let current = position.get(&partition);
+        let offsets = Offsets {
+            committed: current.map(|current| current.start),
+            start: starts.get(&partition).copied(),
+            end: ends.get(&partition).copied(),
+            reported_lag: current.and_then(|current| current.lag),
+        };
+        PartitionLag {
+            offsets,
+            lag: Lag::of(offsets),
+            owner: owners.get(&partition).copied(),
+            partition,
+        }
+    };
+    let lags: Vec<PartitionLag> = partitions.into_iter().map(lag).collect();
+    warn_of_unread(group, Total::of(lags.iter().map(|one| one.lag)));
+    Ok((shown, lags))
 }
 
-/// Warns if retention or DeleteRecords has overtaken the group.
-pub(super) fn warn_of_deleted(group: &str, partitions: &[PartitionLag]) {
-    let deleted = partitions.iter().filter_map(|one| one.deleted).fold(0, i64::saturating_add);
-    if deleted > 0 {
+async fn with_rest_of_topics(
+    cluster: &mut Cluster,
+    mut partitions: BTreeSet<Partition>,
+) -> Result<Vec<Partition>, String> {
+    let mut topics = Vec::from_iter(partitions.iter().map(|(topic, _)| topic.clone()));
+    topics.dedup();
+    if !topics.is_empty() {
+        for topic in cluster.metadata(Some(topics)).await?.topics {
+            let name = topic.name.unwrap_or_default();
+            partitions
+                .extend(topic.partitions.iter().map(|one| (name.clone(), one.partition_index)));
+        }
+    }
+    Ok(Vec::from_iter(partitions))
+}
+
+fn warn_of_unread(group: &str, total: Total) {
+    if let Some(deleted @ 1..) = total.deleted {
         warn(&format!("group {group}: {deleted} records were deleted before the group read them"));
+    }
+    if let Some(records @ 1..) = total.uncommitted {
+        warn(&format!(
+            "group {group}: the lag omits {records} records in partitions without a committed offset"
+        ));
     }
 }
 
@@ -66,11 +95,12 @@ pub(super) fn view() -> View {
         "UNASSIGNED",
         "UNCOMMITTED",
         "DELETED-UNREAD",
+        "UNCOMMITTED-RECORDS",
     ])
 }
 
 /// Adds one row for each topic of `partitions`, which are sorted. Returns a failure for each topic
-/// whose lag is unknown because a leader is unavailable: a partial sum would look like progress.
+/// with an unavailable partition.
 pub(super) fn add_rows(
     view: &mut View,
     group: &str,
@@ -79,54 +109,24 @@ pub(super) fn add_rows(
 ) -> Vec<String> {
     let mut failures = Vec::new();
     for of_topic in partitions.chunk_by(|a, b| a.partition.0 == b.partition.0) {
-        let topic = &of_topic[0].partition.0;
-        let unavailable = of_topic.iter().find(|one| one.committed.is_some() && one.lag.is_none());
-        failures.extend(unavailable.map(|one| {
+        let (topic, lags) = (&of_topic[0].partition.0, of_topic.iter().map(|one| one.lag));
+        failures.extend(of_topic.iter().find(|one| one.lag.is_unavailable()).map(|one| {
             let index = one.partition.1;
             format!("group {group}: the log end offset of {topic}-{index} is unavailable")
         }));
-        let lags = || of_topic.iter().filter_map(|one| one.lag).filter(|_| unavailable.is_none());
+        let total = Total::of(lags.clone());
         view.row(vec![
             json!(group),
             json!(topic),
             json!(state),
-            json!(lags().reduce(i64::saturating_add)),
-            json!(lags().max()),
+            json!(total.records),
+            json!(total.records.and(lags.clone().filter_map(|lag| lag.records).max())),
             json!(of_topic.len()),
             json!(of_topic.iter().filter(|one| one.owner.is_none()).count()),
-            json!(of_topic.iter().filter(|one| one.committed.is_none()).count()),
-            json!(of_topic.iter().filter_map(|one| one.deleted).reduce(i64::saturating_add)),
+            json!(lags.filter(|lag| !lag.is_committed).count()),
+            json!(total.deleted),
+            json!(total.uncommitted),
         ]);
     }
     failures
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_unavailable_partition_makes_the_sum_unknown_and_an_uncommitted_one_does_not() {
-        let one = |topic: &str, index, committed, lag| PartitionLag {
-            partition: (topic.to_owned(), index),
-            committed,
-            end: None,
-            lag,
-            deleted: None,
-            owner: None,
-        };
-        let partitions = [
-            one("a", 0, Some(1), Some(5)),
-            one("a", 1, Some(1), Some(2)),
-            one("a", 2, None, None),
-            one("b", 0, Some(1), Some(5)),
-            one("b", 1, Some(1), None),
-        ];
-        let mut view = view();
-        let failures = add_rows(&mut view, "g", "Empty", &partitions);
-        assert_eq!(failures, ["group g: the log end offset of b-1 is unavailable"]);
-        let rows = view.json();
-        assert_eq!([&rows[0]["lag"], &rows[0]["max_lag"], &rows[0]["uncommitted"]], [7, 5, 1]);
-        assert!(rows[1]["lag"].is_null());
-    }
 }

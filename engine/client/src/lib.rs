@@ -15,6 +15,7 @@ mod hidden_topics;
 mod identity_provider;
 pub mod isr;
 mod jaas_file;
+pub mod lag;
 mod leaders;
 mod member;
 mod membership;

@@ -26,6 +26,9 @@ pub struct GroupStats<'a> {
     pub epoch: i32,
     /// Topic, partition and committed offset.
     pub offsets: Vec<(&'a str, i32, i64)>,
+    /// The topics to which the members subscribe. A share group has none, because it commits no
+    /// offsets.
+    pub subscribed: BTreeSet<String>,
 }
 
 impl GroupCoordinator {
@@ -41,7 +44,13 @@ impl GroupCoordinator {
         };
         let offsets =
             group.offsets.iter().map(|(topic, index, value)| (topic, index, value.offset));
-        Some(GroupStats { members, epoch, offsets: offsets.collect() })
+        let subscribed = match &group.kind {
+            Kind::Classic(group) => group.subscribed_topics().into_iter().flatten().collect(),
+            Kind::Consumer(group) => group.consumed_topics(&self.patterns),
+            Kind::Streams(group) if members > 0 => group.source_topics().cloned().collect(),
+            Kind::Streams(_) | Kind::Share(_) => BTreeSet::new(),
+        };
+        Some(GroupStats { members, epoch, offsets: offsets.collect(), subscribed })
     }
 
     /// Lists the groups that match the request's state and type filters.

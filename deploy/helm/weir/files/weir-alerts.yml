@@ -289,6 +289,22 @@ groups:
           summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind on topic {{ $labels.topic }} of {{ $labels.job }}."
           runbook_url: docs/operations/alerts.md#weirconsumerlag
 
+      # Only new records count, because a consumer may start at the latest offset. The last term
+      # ignores groups that keep their offsets outside Kafka.
+      - alert: WeirPartitionUncommitted
+        expr: |
+          max by (job, group, topic) (
+            max by (job, group, topic, partition) (weir_group_uncommitted_records)
+            - min by (job, group, topic, partition) (min_over_time(weir_group_uncommitted_records[1d]))
+          ) > 10
+          and on (job, group, topic) weir_group_offset
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Group {{ $labels.group }} has committed no offset in a partition of {{ $labels.topic }} of {{ $labels.job }} that has {{ $value }} new records."
+          runbook_url: docs/operations/alerts.md#weirpartitionuncommitted
+
       # One offset can be a transaction marker. The last term finds a consumer that has reset its
       # offset between two scrapes. "X unless X == X offset" also matches a series that is new.
       - alert: WeirUnreadRecordsDeleted
@@ -321,6 +337,8 @@ groups:
       - alert: WeirGroupMetricsIncomplete
         expr: |
           max by (job, instance) (weir_group_samples_left_out) > 0
+          or
+          max by (job, instance) (weir_group_lag_unknown_partitions) > 0
           or
           (max by (job, instance) (up{page="groups"}) == 0 and on (job, instance) weir_ready == 1)
         for: 10m

@@ -64,7 +64,7 @@ pub(super) fn points(snapshot: &Snapshot) -> BTreeMap<Series, Point> {
     let mut points = BTreeMap::new();
     for (name, group) in &snapshot.groups {
         let Summary { lag, rate_in, rate_out, .. } = Summary::of(snapshot, group);
-        points.insert(Series::Group(name.clone()), Point { lag, rate_in, rate_out });
+        points.insert(Series::Group(name.clone()), Point { lag: lag.records, rate_in, rate_out });
     }
     let external = snapshot.topics.values().filter(|topic| !topic.is_internal);
     let cluster = Point {

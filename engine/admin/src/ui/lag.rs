@@ -1,6 +1,7 @@
 //! Sums up the lag of a group and explains it in one sentence.
 
 use super::snapshot::{Group, Snapshot, total};
+use client::lag::Total;
 
 /// Consumers commit every 5 s by default, so a healthy group lags by up to about this time.
 const KEEPING_UP_SECONDS: f64 = 15.0;
@@ -12,9 +13,7 @@ const CATCH_UP_FACTOR: f64 = 1.1;
 /// The facts about a group from which its progress and the explanation follow.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Summary {
-    pub(super) lag: Option<i64>,
-    /// The records that were deleted before the group read them.
-    pub(super) deleted: i64,
+    pub(super) lag: Total,
     pub(super) lag_seconds: Option<f64>,
     pub(super) rate_in: Option<f64>,
     pub(super) rate_out: Option<f64>,
@@ -23,12 +22,11 @@ pub(super) struct Summary {
     pub(super) unassigned: usize,
     /// Unassigned partitions that receive records, but have no committed offset and so no lag.
     unread: usize,
-    /// Partitions whose leader did not report an end offset.
-    unavailable: usize,
     /// The name and the lag of the partition with the most lag.
     most_lag: Option<(String, i64)>,
     is_rebalancing: bool,
-    has_error: bool,
+    /// Whether the coordinator returned an error, or the sample is outdated.
+    is_doubtful: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,10 +54,9 @@ impl Summary {
     pub(super) fn of(snapshot: &Snapshot, group: &Group) -> Self {
         let positions = || group.partitions.values();
         let logs = || group.partitions.keys().filter_map(|id| snapshot.partition(id));
-        let most_lag = group.partitions.iter().max_by_key(|(_, position)| position.lag);
+        let most_lag = group.partitions.iter().max_by_key(|(_, position)| position.lag.records);
         Self {
-            lag: total(positions().map(|position| position.lag)),
-            deleted: positions().filter_map(|position| position.deleted).sum(),
+            lag: Total::of(positions().map(|position| position.lag)),
             lag_seconds: positions().filter_map(|position| position.lag_seconds).reduce(f64::max),
             rate_in: total(logs().map(|log| log.rate)),
             rate_out: total(positions().map(|position| position.rate)),
@@ -67,13 +64,13 @@ impl Summary {
             partitions: group.partitions.len(),
             unassigned: positions().filter(|one| one.consumers.as_deref() == Some(&[])).count(),
             unread: (group.partitions.iter())
-                .filter(|(_, one)| one.lag.is_none() && one.consumers.as_deref() == Some(&[]))
+                .filter(|(_, one)| !one.lag.is_committed && one.consumers.as_deref() == Some(&[]))
                 .filter_map(|(id, _)| snapshot.partition(id)?.rate)
                 .filter(|rate| *rate > 0.0)
                 .count(),
-            unavailable: logs().filter(|log| log.end.is_none()).count(),
-            most_lag: most_lag
-                .and_then(|((topic, index), one)| Some((format!("{topic}-{index}"), one.lag?))),
+            most_lag: most_lag.and_then(|((topic, index), one)| {
+                Some((format!("{topic}-{index}"), one.lag.records?))
+            }),
             is_rebalancing: [
                 "PreparingRebalance",
                 "CompletingRebalance",
@@ -81,19 +78,27 @@ impl Summary {
                 "Reconciling",
             ]
             .contains(&group.state.as_str()),
-            has_error: group.error.is_some(),
+            is_doubtful: group.error.is_some(),
         }
+    }
+
+    pub(super) fn outdated_if(self, is_outdated: bool) -> Self {
+        Self { is_doubtful: self.is_doubtful || is_outdated, ..self }
     }
 
     pub(super) fn progress(&self) -> Progress {
         let is_recent = self.lag_seconds.is_some_and(|seconds| seconds < KEEPING_UP_SECONDS);
-        match self.lag {
+        let has_lost_records = self.lag.deleted > Some(0);
+        let if_certain = |progress| match self.lag.is_complete() && !self.is_doubtful {
+            true => progress,
+            false => Progress::Unknown,
+        };
+        match self.lag.at_least {
             None => Progress::Unknown,
             Some(_) if self.skips_partitions() => Progress::Behind,
-            Some(0) if self.unavailable > 0 => Progress::Unknown,
-            Some(0) => Progress::Current,
-            Some(_) if is_recent && !self.is_abandoned() && self.deleted == 0 => {
-                Progress::KeepingUp
+            Some(0) => if_certain(Progress::Current),
+            Some(_) if is_recent && !self.is_abandoned() && !has_lost_records => {
+                if_certain(Progress::KeepingUp)
             }
             Some(_) if self.rate_out == Some(0.0) => Progress::Stalled,
             Some(_) => Progress::Behind,
@@ -111,9 +116,10 @@ impl Summary {
 
     /// The state of the group, then its rates, then each likely cause.
     pub(super) fn explain(&self, name: &str) -> String {
-        let progress = self.progress();
+        let (progress, Total { at_least, deleted, uncommitted, unavailable, .. }) =
+            (self.progress(), self.lag);
         let state = match (progress, self.lag_seconds) {
-            (Progress::Unknown, _) if self.unavailable > 0 || self.has_error => {
+            (Progress::Unknown, _) if at_least.is_some() || unavailable > 0 || self.is_doubtful => {
                 "has an unknown lag".to_owned()
             }
             (Progress::Unknown, _) => "has no committed offsets".to_owned(),
@@ -121,21 +127,29 @@ impl Summary {
             (Progress::KeepingUp, _) => "is keeping up".to_owned(),
             _ if self.skips_partitions() => "does not read all its partitions".to_owned(),
             (_, Some(seconds)) if seconds >= 1.0 => format!("is {} behind", duration(seconds)),
-            _ if self.lag == Some(1) => "is 1 record behind".to_owned(),
-            _ => format!("is {} records behind", grouped(self.lag.unwrap_or(0))),
+            _ if at_least == Some(1) => "is 1 record behind".to_owned(),
+            _ => format!("is {} records behind", grouped(at_least.unwrap_or(0))),
         };
         let mut details = Vec::new();
-        match self.deleted {
+        match deleted.unwrap_or(0) {
             0 => {}
             1 => details.push("1 record was deleted before it was read".to_owned()),
             many => details
                 .push(format!("{} records were deleted before they were read", grouped(many))),
         }
+        match uncommitted.unwrap_or(0) {
+            0 => {}
+            1 => details.push("1 record is in a partition without a committed offset".to_owned()),
+            many => details.push(format!(
+                "{} records are in partitions without a committed offset",
+                grouped(many)
+            )),
+        }
         details.extend(self.rate_in.map(|value| format!("{} in", rate(value))));
         details.extend(self.rate_out.map(|value| format!("{} out", rate(value))));
         details.extend(self.membership());
-        if self.unavailable > 0 {
-            details.push(self.of_partitions(self.unavailable, "is unavailable", "are unavailable"));
+        if unavailable > 0 {
+            details.push(self.of_partitions(unavailable, "is unavailable", "are unavailable"));
         }
         if matches!(progress, Progress::Behind | Progress::Stalled) {
             details.extend(self.hot_partition().or_else(|| self.forecast()));
@@ -167,15 +181,16 @@ impl Summary {
 
     fn hot_partition(&self) -> Option<String> {
         let (name, lag) = self.most_lag.as_ref()?;
-        let share = *lag as f64 / self.lag? as f64;
+        let share = *lag as f64 / self.lag.at_least? as f64;
         (self.partitions >= 3 && share >= HOT_SHARE)
             .then(|| format!("{name} has {:.0}% of the lag", (share * 100.0).floor()))
     }
 
     /// A partition without a consumer never catches up, whatever the rates of the others are.
     fn forecast(&self) -> Option<String> {
-        let (rate_in, rate_out, lag) = (self.rate_in?, self.rate_out?, self.lag? as f64);
-        let is_covered = self.unavailable == 0 && (self.unassigned == 0 || self.members == Some(0));
+        let (rate_in, rate_out, lag) = (self.rate_in?, self.rate_out?, self.lag.records? as f64);
+        let is_covered =
+            self.lag.unavailable == 0 && (self.unassigned == 0 || self.members == Some(0));
         (is_covered && rate_out > rate_in * CATCH_UP_FACTOR).then(|| {
             format!("it catches up in about {}", duration((lag / (rate_out - rate_in)).max(1.0)))
         })
@@ -209,9 +224,13 @@ fn grouped(number: i64) -> String {
 mod tests {
     use super::*;
 
+    fn known(lag: i64) -> Total {
+        Total { at_least: Some(lag), records: Some(lag), uncommitted: Some(0), ..Total::default() }
+    }
+
     fn explained(change: impl FnOnce(&mut Summary)) -> (Progress, String) {
         let mut summary = Summary {
-            lag: Some(360_000),
+            lag: known(360_000),
             lag_seconds: Some(125.0),
             rate_in: Some(12_000.2),
             rate_out: Some(9000.0),
@@ -233,7 +252,7 @@ mod tests {
         };
         assert_eq!(cause(|_| ()), "");
         assert_eq!(cause(|s| s.unassigned = 3), ", 3 of 12 partitions have no consumer");
-        assert_eq!(cause(|s| s.unavailable = 1), ", 1 of 12 partitions is unavailable");
+        assert_eq!(cause(|s| s.lag.unavailable = 1), ", 1 of 12 partitions is unavailable");
         let rebalancing = cause(|s| (s.is_rebalancing, s.unassigned) = (true, 12));
         assert_eq!(rebalancing, ", the group is rebalancing");
         let hot = cause(|s| s.most_lag = Some(("orders-3".to_owned(), 359_999)));
@@ -256,7 +275,7 @@ mod tests {
             assert_eq!(explained(change), (progress, format!("billing {sentence}")));
         };
         let rates = "12,000/s in, 9,000/s out";
-        check(|s| s.lag = Some(0), Progress::Current, &format!("is up to date: {rates}"));
+        check(|s| s.lag = known(0), Progress::Current, &format!("is up to date: {rates}"));
         check(
             |s| s.lag_seconds = Some(4.0),
             Progress::KeepingUp,
@@ -273,14 +292,14 @@ mod tests {
             "is 360,000 records behind",
         );
         check(
-            |s| (s.lag, s.unassigned, s.unread) = (Some(0), 3, 3),
+            |s| (s.lag, s.unassigned, s.unread) = (known(0), 3, 3),
             Progress::Behind,
             &format!(
                 "does not read all its partitions: {rates}, 3 of 12 partitions have no consumer"
             ),
         );
         check(
-            |s| (s.lag, s.deleted, s.lag_seconds) = (Some(990), 990, Some(0.0)),
+            |s| (s.lag, s.lag_seconds) = (Total { deleted: Some(990), ..known(990) }, Some(0.0)),
             Progress::Behind,
             &format!(
                 "is 990 records behind: 990 records were deleted before they were read, {rates}"
@@ -288,10 +307,27 @@ mod tests {
         );
         check(|s| *s = Summary::default(), Progress::Unknown, "has no committed offsets");
         check(
-            |s| (s.lag, s.unavailable) = (Some(0), 2),
+            |s| s.lag = Total { records: None, unavailable: 2, ..known(0) },
             Progress::Unknown,
             &format!("has an unknown lag: {rates}, 2 of 12 partitions are unavailable"),
         );
+    }
+
+    #[test]
+    fn group_with_an_unknown_part_is_never_current_or_keeping_up() {
+        let gaps: [fn(&mut Summary); 3] = [
+            |s| s.lag.uncommitted = Some(500),
+            |s| (s.lag.records, s.lag.unavailable) = (None, 1),
+            |s| s.is_doubtful = true,
+        ];
+        for (gap, lag) in gaps.into_iter().flat_map(|gap| [(gap, 0), (gap, 7)]) {
+            let (progress, sentence) = explained(|s| {
+                (s.lag, s.lag_seconds) = (known(lag), Some(1.0));
+                gap(s);
+            });
+            assert_eq!(progress, Progress::Unknown);
+            assert!(sentence.starts_with("billing has an unknown lag"), "{sentence}");
+        }
     }
 
     #[test]

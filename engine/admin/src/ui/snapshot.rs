@@ -1,6 +1,7 @@
 //! One sample of a cluster. A value that the cluster did not report is `None`, never zero.
 
 use crate::cluster::check::Check;
+use client::lag::Lag;
 use runtime::clock::Nanos;
 use std::collections::BTreeMap;
 use std::ops::Add;
@@ -104,9 +105,9 @@ pub(super) struct Member {
 pub(super) struct Position {
     /// The committed offset, or the start offset of a share group.
     pub(super) committed: Option<i64>,
-    pub(super) lag: Option<i64>,
-    /// The part of the lag below the log start offset.
-    pub(super) deleted: Option<i64>,
+    /// The lag that the broker reports for a share group.
+    pub(super) reported_lag: Option<i64>,
+    pub(super) lag: Lag,
     /// The age of the oldest unread record.
     pub(super) lag_seconds: Option<f64>,
     /// The growth of the committed offset per second.

@@ -525,10 +525,16 @@ pub const METRICS: &[Metric] = &[
          offset. The series is absent at 0.",
     ),
     gauge(
+        "weir_group_uncommitted_records",
+        "group,topic,partition",
+        "Records in a partition of a group's topics that has no committed offset, and so no lag: \
+         high watermark minus log start offset.",
+    ),
+    gauge(
         "weir_group_lag_unknown_partitions",
         "",
-        "Committed offsets without a lag series, because the high watermark of their partition \
-         is unknown.",
+        "Partitions of groups whose current high watermark is unknown. Their lag series are lower \
+         bounds, and absent at 0.",
     ),
     gauge(
         "weir_share_in_flight_records",

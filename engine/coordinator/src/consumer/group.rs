@@ -274,6 +274,17 @@ impl ConsumerGroup {
         })
     }
 
+    /// The subscribed topics, without those of a pattern that its member may not describe.
+    pub(crate) fn consumed_topics(&self, patterns: &Patterns) -> BTreeSet<String> {
+        let mut topics = BTreeSet::new();
+        for Member { metadata, unauthorized_topics, .. } in self.members.values() {
+            let matched = patterns.matched(&metadata.pattern).into_iter().flatten();
+            topics.extend(matched.filter(|topic| !unauthorized_topics.contains(*topic)));
+            topics.extend(&metadata.topics);
+        }
+        topics.into_iter().cloned().collect()
+    }
+
     /// Which committed offsets may expire, and from when their retention counts.
     pub(crate) fn unused_offsets(&self, patterns: &Patterns) -> OffsetExpiry {
         if self.members.is_empty() {

@@ -259,6 +259,10 @@ impl StreamsGroup {
         self.readers.contains_key(topic)
     }
 
+    pub(crate) fn source_topics(&self) -> impl Iterator<Item = &String> {
+        self.readers.keys()
+    }
+
     /// Which committed offsets may expire, and from when their retention counts.
     pub(crate) fn unused_offsets(&self) -> OffsetExpiry {
         if self.members.is_empty() {

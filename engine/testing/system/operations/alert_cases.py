@@ -48,6 +48,12 @@ def lag(seconds, records):
     }
 
 
+def uncommitted(records, commits=True):
+    """The group has no offset in partition 0. If it commits at all, it has one in partition 1."""
+    other = {f'weir_group_offset{{{A},group="g",topic="t",partition="1"}}': ONE} if commits else {}
+    return {f"weir_group_uncommitted_records{{{PARTITION}}}": records} | other
+
+
 def trimmed(offsets, fetches_below_start):
     """The log start offset rose to 1,000 three minutes ago."""
     partition = f'{B},topic="t",partition="0"'
@@ -107,6 +113,11 @@ CASES = {
         {f"weir_group_samples_left_out{{{A}}}": ONE},
         "WeirGroupMetricsIncomplete",
     ),
+    "a high watermark stays unknown": (
+        {f"weir_group_lag_unknown_partitions{{{A}}}": ONE},
+        "WeirGroupMetricsIncomplete",
+    ),
+    "a leader fails over": ({f"weir_group_lag_unknown_partitions{{{A}}}": "0x118 1x2"}, None),
     "standalone brokers share a job": (
         {f"weir_controller_active{{{A}}}": ONE, f"weir_controller_active{{{B}}}": ONE},
         None,
@@ -152,6 +163,14 @@ CASES = {
     "a stopped group": (lag(rising(60), 500), "WeirConsumerLag"),
     "a fast group between commits": (lag(f"5x{MINUTES}", 5_000_000), None),
     "a group behind a transaction marker": (lag(rising(60), 1), None),
+    "a partition without a commit gets records": (
+        uncommitted("0x90 500x30"),
+        "WeirPartitionUncommitted",
+    ),
+    "a partition without a commit stays empty": (uncommitted(ZERO), None),
+    "a consumer starts at the latest offset": (uncommitted("_x60 500x60"), None),
+    "a consumer commits its first offset": (uncommitted("0x90 500x5 stale"), None),
+    "a group never commits": (uncommitted(rising(100), commits=False), None),
     "retention passes a group": ({DELETED_UNREAD: "_x110 990x10"}, "WeirUnreadRecordsDeleted"),
     "retention deletes a transaction marker": ({DELETED_UNREAD: ONE}, None),
     "a share group skips": ({SHARE_DELETED_UNREAD: "_x117 990x3"}, "WeirUnreadRecordsDeleted"),

@@ -35,6 +35,7 @@ mod host_limits;
 mod http_proxy;
 mod io_backend;
 mod kafka_files;
+mod lag_agreement;
 mod listeners;
 mod live_settings;
 mod logs;

@@ -28,7 +28,7 @@ pub(super) fn overview(console: &Console) -> Value {
         .collect();
     unhealthy.sort_by_key(|(topic, _, _)| topics::is_listed_last(&snapshot, topic));
     let unhealthy = unhealthy.into_iter().map(|(topic, index, one)| partition(topic, index, one));
-    let groups = groups::by_lag(&snapshot, |_| true);
+    let groups = groups::by_lag(console, &snapshot, |_| true);
     let behind = (groups.iter())
         .filter(|group| matches!(group.summary.progress(), Progress::Behind | Progress::Stalled));
     let brokers = snapshot.brokers.iter().map(|(id, broker)| broker_row(&snapshot, *id, broker));

@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 
 pub(super) fn list(console: &Console) -> Value {
     let snapshot = console.latest();
-    let groups = by_lag(&snapshot, |_| true);
+    let groups = by_lag(console, &snapshot, |_| true);
     json!({
         "groups": groups.iter().map(|group| row(console, group)).collect::<Value>(),
         "commands": [command(console, &["group", "lag"], &[])],
@@ -26,13 +26,21 @@ pub(super) struct Summarized<'a> {
     pub(super) summary: Summary,
 }
 
+fn summary(console: &Console, snapshot: &Snapshot, group: &Group) -> Summary {
+    Summary::of(snapshot, group).outdated_if(console.is_outdated())
+}
+
 /// The selected groups, with the most lag first.
-pub(super) fn by_lag(snapshot: &Snapshot, select: impl Fn(&Group) -> bool) -> Vec<Summarized<'_>> {
+pub(super) fn by_lag<'a>(
+    console: &Console,
+    snapshot: &'a Snapshot,
+    select: impl Fn(&Group) -> bool,
+) -> Vec<Summarized<'a>> {
     let selected = snapshot.groups.iter().filter(|(_, group)| select(group));
     let mut groups: Vec<_> = selected
-        .map(|(name, group)| Summarized { name, group, summary: Summary::of(snapshot, group) })
+        .map(|(name, group)| Summarized { name, group, summary: summary(console, snapshot, group) })
         .collect();
-    groups.sort_by_key(|group| Reverse(group.summary.lag));
+    groups.sort_by_key(|group| Reverse(group.summary.lag.at_least));
     groups
 }
 
@@ -49,8 +57,9 @@ pub(super) fn row(
         "member_count": summary.members,
         "partition_count": summary.partitions,
         "unassigned_partitions": summary.unassigned,
-        "lag": summary.lag,
-        "deleted_unread": summary.deleted,
+        "lag": summary.lag.records,
+        "uncommitted_records": summary.lag.uncommitted,
+        "deleted_unread": summary.lag.deleted.unwrap_or(0),
         "lag_seconds": rounded(summary.lag_seconds),
         "lag_trend": trend(console, &Series::Group((*name).to_owned()), |point| json!(point.lag)),
         "records_in_per_second": rounded(summary.rate_in),
@@ -84,8 +93,9 @@ pub(super) fn describe(console: &Console, name: &str) -> Result<Value, Failure> 
             "partition": id.1,
             "committed_offset": offset(position.committed),
             "end_offset": offset(snapshot.partition(id).and_then(|log| log.end)),
-            "lag": position.lag,
-            "deleted_unread": position.deleted,
+            "lag": position.lag.records,
+            "uncommitted_records": position.lag.uncommitted,
+            "deleted_unread": position.lag.deleted,
             "lag_seconds": rounded(position.lag_seconds),
             "consumers": position.consumers,
         })
@@ -96,6 +106,6 @@ pub(super) fn describe(console: &Console, name: &str) -> Result<Value, Failure> 
         "history": history(console, &Series::Group(name.to_owned())),
         "commands": (["lag", "describe", "members"].map(|verb| command(console, &["group", verb], &[name]))),
     });
-    let summary = Summary::of(&snapshot, group);
+    let summary = summary(console, &snapshot, group);
     Ok(merged(row(console, &Summarized { name, group, summary }), details))
 }

@@ -7,6 +7,7 @@ use crate::ui::history::Series;
 use crate::ui::http::{Failure, Status};
 use crate::ui::snapshot::{Snapshot, Topic, total};
 use crate::ui::state::Console;
+use client::lag::Total;
 use model::text::printable;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -46,7 +47,8 @@ pub(super) fn describe(console: &Console, name: &str) -> Result<Value, Failure> 
     let snapshot = console.latest();
     let topic = find(&snapshot, name)?;
     let partitions = topic.partitions.iter().map(|(index, one)| partition(name, *index, one));
-    let groups = groups::by_lag(&snapshot, |group| group.partitions.keys().any(|id| id.0 == name));
+    let groups =
+        groups::by_lag(console, &snapshot, |group| group.partitions.keys().any(|id| id.0 == name));
     let details = json!({
         "partitions": partitions.collect::<Value>(),
         "group_summaries": groups.iter().map(|group| groups::row(console, group)).collect::<Value>(),
@@ -62,9 +64,10 @@ pub(super) fn describe(console: &Console, name: &str) -> Result<Value, Failure> 
 fn readers(snapshot: &Snapshot) -> Readers<'_> {
     let mut readers = Readers::new();
     for (name, group) in &snapshot.groups {
-        for ((topic, _), position) in &group.partitions {
-            let lag = readers.entry(topic).or_default().entry(name).or_default();
-            *lag = total([*lag, position.lag].into_iter());
+        let positions = Vec::from_iter(&group.partitions);
+        for of_topic in positions.chunk_by(|(a, _), (b, _)| a.0 == b.0) {
+            let lag = Total::of(of_topic.iter().map(|(_, position)| position.lag)).records;
+            readers.entry(&of_topic[0].0.0).or_default().insert(name, lag);
         }
     }
     readers

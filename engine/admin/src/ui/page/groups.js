@@ -38,6 +38,10 @@ function partitionTable(page, data) {
     if (row.consumers == null) return "–";
     return row.consumers.length ? joined(row.consumers) : badge("warning", "none");
   };
+  const lag = (row) => {
+    if (row.uncommitted_records > 0) return badge("neutral", `${count(row.uncommitted_records)} uncommitted`);
+    return h("div", { class: "lag" }, meter(row.lag / most, "first"), h("span", {}, count(row.lag)));
+  };
   return table(page, "partitions", data.partitions, "The group has no offsets and no assignments.", [
     ["Partition", "name", (row) => [link("topic", row.topic), `-${row.partition}`], name],
     ["Consumer", "", consumers],
@@ -45,7 +49,7 @@ function partitionTable(page, data) {
       (row.committed_offset == null ? "–" : h("a", { href: next(row), title: "Show the next records" }, count(row.committed_offset)))],
     numeric("End offset", "end_offset", count, "wide"),
     numeric("Behind", "lag_seconds", duration, "wide"),
-    ["Lag", "number", (row) => h("div", { class: "lag" }, meter(row.lag / most, "first"), h("span", {}, count(row.lag))), (row) => row.lag],
+    ["Lag", "number", lag, (row) => row.lag],
   ]);
 }
 

@@ -37,7 +37,9 @@ impl Ages {
             })
             .collect();
         // A stalled position needs only one lookup, so these come first.
-        missing.sort_by_key(|(_, position)| (position.rate > Some(0.0), Reverse(position.lag)));
+        missing.sort_by_key(|(_, position)| {
+            (position.rate > Some(0.0), Reverse(position.lag.records))
+        });
         let places: Vec<&Place> = missing.iter().map(|(place, _)| place).collect();
         within(TIME_PER_SAMPLE, self.look_up(console, &places)).await;
         for (place, position) in missing {
@@ -45,7 +47,7 @@ impl Ages {
             let rate = snapshot.partition(&place.0).and_then(|log| log.rate);
             position.lag_seconds = match (timestamp, rate.filter(|rate| *rate > 0.0)) {
                 (Some(timestamp), _) => Some((snapshot.time_ms - timestamp).max(0) as f64 / 1000.0),
-                (None, Some(rate)) => position.lag.map(|lag| lag as f64 / rate),
+                (None, Some(rate)) => position.lag.records.map(|lag| lag as f64 / rate),
                 (None, None) => None,
             };
         }

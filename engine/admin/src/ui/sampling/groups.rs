@@ -61,12 +61,17 @@ pub(super) async fn describe(
 
 /// The group to which a successful result belongs. An error is recorded in the group instead.
 fn unless_failed<'a>(groups: &'a mut Groups, id: &str, error_code: i16) -> Option<&'a mut Group> {
-    let (group, error) = (groups.get_mut(id)?, ErrorCode::from_code(error_code));
-    if error == ErrorCode::None {
+    let group = groups.get_mut(id)?;
+    if error_code == 0 {
         return Some(group);
     }
-    group.error = Some(format!("{}: {}", error.name(), error.meaning()));
+    group.error = explained(error_code);
     None
+}
+
+fn explained(error_code: i16) -> Option<String> {
+    let error = ErrorCode::from_code(error_code);
+    (error != ErrorCode::None).then(|| format!("{}: {}", error.name(), error.meaning()))
 }
 
 async fn classic_groups(link: &mut Link, groups: Vec<String>) -> Result<Vec<Description>, String> {
@@ -176,6 +181,8 @@ async fn read_committed_offsets(
 fn add_committed(group: Option<&mut Group>, topics: Vec<OffsetFetchTopicResponse>) {
     let Some(group) = group else { return };
     for topic in topics {
+        let failure = topic.partitions.iter().find_map(|one| explained(one.error_code));
+        group.error = group.error.take().or(failure);
         for partition in topic.partitions.iter().filter(|one| one.committed_offset >= Some(0)) {
             let position =
                 Position { committed: partition.committed_offset, ..Position::default() };
@@ -198,10 +205,12 @@ async fn read_share_offsets(
             continue;
         };
         for topic in result.topics {
+            let failure = topic.partitions.iter().find_map(|one| explained(one.error_code));
+            group.error = group.error.take().or(failure);
             for partition in topic.partitions.iter().filter(|one| one.start_offset >= 0) {
                 let position = Position {
                     committed: Some(partition.start_offset),
-                    lag: Some(partition.lag).filter(|lag| *lag >= 0),
+                    reported_lag: Some(partition.lag).filter(|lag| *lag >= 0),
                     ..Position::default()
                 };
                 let id = (topic.topic_name.clone(), partition.partition_index);

@@ -1,6 +1,7 @@
 //! Derives lag, consumers and rates from a new sample and a few earlier ones, without I/O.
 
 use crate::ui::snapshot::{Group, PartitionId, Snapshot, Topic};
+use client::lag::{Lag, Offsets};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
@@ -46,12 +47,13 @@ impl Trends {
                     old.groups.get(name)?.partitions.get(id)?.committed
                 });
                 let log = &snapshot.topics[&id.0].partitions[&id.1];
-                let (Some(committed), Some(end)) = (position.committed, log.end) else { continue };
-                position.deleted = log.start.map(|start| (start - committed).max(0));
-                let lag = *position.lag.get_or_insert((end - committed).max(0));
+                let (committed, reported_lag) = (position.committed, position.reported_lag);
+                position.lag =
+                    Lag::of(Offsets { committed, start: log.start, end: log.end, reported_lag });
+                let (Some(committed), Some(end)) = (committed, log.end) else { continue };
                 // The age is that of the oldest record that can still be read.
-                let next = committed + position.deleted.unwrap_or(0);
-                position.lag_seconds = match lag == 0 || next >= end {
+                let next = committed + position.lag.deleted.unwrap_or(0);
+                position.lag_seconds = match position.lag.records == Some(0) || next >= end {
                     true => Some(0.0),
                     false => self.age(id, next, end, &seconds_ago),
                 };
@@ -136,7 +138,7 @@ mod tests {
         trends.remember(&snapshot);
         assert_eq!(snapshot.groups["g"].partitions.len(), 1);
         let position = &snapshot.groups["g"].partitions[&id];
-        let lag = position.lag.map(|lag| lag as f64);
+        let lag = position.lag.records.map(|lag| lag as f64);
         [snapshot.topics["t"].rate(), position.rate, lag, position.lag_seconds]
     }
 

@@ -8,11 +8,12 @@ use crate::server::monitor::group_snapshot::Snapshot;
 use crate::server::monitor::lag_history::History;
 use crate::server::monitor::remote_offsets;
 use crate::server::monitor::shard_link::ShardLink;
+use client::lag::{Lag, Offsets};
 use metadata::image::MetadataImage;
-use model::TopicPartition;
+use model::{TopicId, TopicPartition};
 use runtime::clock;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write as _};
 use std::rc::Rc;
 
@@ -61,20 +62,25 @@ impl GroupPage {
         let mut samples = Samples { left_out: snapshot.left_out, ..Samples::default() };
         samples.put_groups(&snapshot, reports_lag.then_some(&histories));
         samples.put_replicas(&snapshot);
+        if reports_lag {
+            samples.put_uncommitted(&snapshot, &histories);
+        }
         self.histories.replace(histories);
         self.text.replace(samples.finish());
     }
 
     /// Adds the current high watermark of each consumed partition to its history. If the
-    /// partition's leader does not respond, a local replica's value or the previous sample is used,
-    /// so that the sum of a group's lag stays complete.
+    /// partition's leader does not respond, a local replica's value is used if it has advanced.
     async fn sample(
         &self,
         snapshot: &Snapshot,
         positions: &[(TopicPartition, i64)],
         histories: &mut Histories,
     ) {
-        let mut consumed: Vec<TopicPartition> = positions.iter().map(|(id, _)| *id).collect();
+        let topics = BTreeSet::from_iter(snapshot.groups.iter().flat_map(|group| &group.topics));
+        let of_topics = topics.into_iter().flat_map(|id| partitions_of(&snapshot.image, *id));
+        let mut consumed = Vec::from_iter(positions.iter().map(|(id, _)| *id).chain(of_topics));
+        consumed.sort_unstable();
         consumed.dedup();
         histories.retain(|id, _| consumed.binary_search(id).is_ok());
         let replica = |id: &TopicPartition| {
@@ -89,7 +95,7 @@ impl GroupPage {
         for id in consumed {
             let history = histories.entry(id).or_default();
             let of_leader = replica(&id).filter(|here| here.is_leader).map(|here| &here.start);
-            history.log_start = *of_leader.or(starts.get(&id)).unwrap_or(&history.log_start);
+            history.log_start = of_leader.or(starts.get(&id)).copied().or(history.log_start);
             let is_current = |end: &i64| history.end().is_none_or(|last| *end > last);
             let end = match replica(&id) {
                 Some(here) if here.is_leader => Some(here.high_watermark),
@@ -98,6 +104,7 @@ impl GroupPage {
                     found.get(&id).copied().or(of_follower)
                 }
             };
+            history.is_current = end.is_some();
             end.into_iter().for_each(|end| history.on_high_watermark(end, now_ms));
         }
     }
@@ -131,6 +138,11 @@ struct Samples {
     bytes: usize,
     left_out: usize,
     lag_unknown: usize,
+}
+
+fn partitions_of(image: &MetadataImage, id: TopicId) -> impl Iterator<Item = TopicPartition> {
+    let topic = image.by_id.get(&id).into_iter();
+    topic.flat_map(|topic| (0..topic.count()).filter_map(|index| topic.partition(index)))
 }
 
 /// Returns `prefix` followed by a partition's topic and partition labels, or `None` if its topic
@@ -179,7 +191,7 @@ impl Samples {
             samples.put("weir_group_offset", labels, offset);
             // A negative offset means that the group has no position.
             if let Some(histories) = histories.filter(|_| offset >= 0) {
-                samples.put_lag(labels, &histories[&id], offset, now_ms);
+                samples.put_lag(labels, &histories[&id], Some(offset), now_ms);
             }
         };
         for group in &snapshot.groups {
@@ -208,13 +220,43 @@ impl Samples {
         }
     }
 
-    fn put_lag(&mut self, labels: &str, history: &History, offset: i64, now_ms: i64) {
-        let Some(end) = history.end() else {
-            self.lag_unknown += 1;
+    /// Adds the partitions of the groups' topics that have no committed offset. They come last, so
+    /// that they displace no other sample from a full page.
+    fn put_uncommitted(&mut self, snapshot: &Snapshot, histories: &Histories) {
+        for group in &snapshot.groups {
+            let prefix = format!("group=\"{}\",", label(&group.listed.group_id));
+            let is_committed = |id: &TopicPartition| {
+                let at = group.offsets.binary_search_by_key(id, |(id, _)| *id);
+                at.is_ok_and(|at| group.offsets[at].1 >= 0)
+            };
+            let all = group.topics.iter().flat_map(|id| partitions_of(&snapshot.image, *id));
+            for id in all.filter(|id| !is_committed(id)) {
+                if self.bytes > PAGE_BYTES_MAX {
+                    self.left_out += 1;
+                    break;
+                }
+                let Some(labels) = labels_of(&snapshot.image, &prefix, id) else { continue };
+                self.put_lag(&labels, &histories[&id], None, 0);
+            }
+        }
+    }
+
+    fn put_lag(&mut self, labels: &str, history: &History, committed: Option<i64>, now_ms: i64) {
+        let (start, end) = (history.log_start, history.end());
+        let lag = Lag::of(Offsets { committed, start, end, reported_lag: None });
+        self.lag_unknown += usize::from(lag.is_unavailable() || !history.is_current);
+        self.put_positive("weir_group_deleted_unread_records", labels, lag.deleted.unwrap_or(0));
+        // A stale high watermark gives a lower bound, which can show that the group is behind but
+        // not that it has caught up.
+        let is_proven = |records: &i64| history.is_current || *records > 0;
+        let Some(offset) = committed else {
+            if let Some(records) = lag.uncommitted.filter(is_proven) {
+                self.put("weir_group_uncommitted_records", labels, records);
+            }
             return;
         };
-        self.put("weir_group_lag_records", labels, (end - offset).max(0));
-        self.put_positive("weir_group_deleted_unread_records", labels, history.log_start - offset);
+        let Some(records) = lag.records.filter(is_proven) else { return };
+        self.put("weir_group_lag_records", labels, records);
         let age_ms = history.estimate(offset, now_ms).map_or(0, |record| now_ms - record.at_ms);
         self.put("weir_group_lag_seconds", labels, age_ms.max(0) as f64 / 1000.0);
     }

@@ -7,9 +7,10 @@ use crate::partitions::hosted_partition::Role;
 use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use metadata::image::MetadataImage;
-use model::TopicPartition;
+use model::{TopicId, TopicPartition};
 use runtime::Slice;
 use share_partition::ShareCounts;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use wire::messages::{ListGroupsRequest, ListedGroup};
@@ -33,7 +34,10 @@ pub(super) struct Group {
     pub(super) listed: ListedGroup,
     pub(super) members: usize,
     pub(super) epoch: i32,
+    /// The committed offsets, in the order of their partitions.
     pub(super) offsets: Vec<(TopicPartition, i64)>,
+    /// The topics in which the group has a committed offset or a member.
+    pub(super) topics: Vec<TopicId>,
 }
 
 /// A share group's start offset and record counts in a partition that this broker leads.
@@ -109,7 +113,13 @@ impl Snapshot {
                         Some((image.topic(topic)?.partition(*index)?, *offset))
                     });
                     let (members, epoch) = (figures.members, figures.epoch);
-                    self.add(Group { listed, members, epoch, offsets: offsets.collect() });
+                    let mut offsets = Vec::from_iter(offsets);
+                    offsets.sort_unstable();
+                    let subscribed =
+                        figures.subscribed.iter().filter_map(|name| Some(image.topic(name)?.id));
+                    let topics = offsets.iter().map(|(id, _)| id.topic_id).chain(subscribed);
+                    let topics = Vec::from_iter(BTreeSet::from_iter(topics));
+                    self.add(Group { listed, members, epoch, offsets, topics });
                 });
                 slice.yield_if_over().await;
             }
@@ -118,7 +128,10 @@ impl Snapshot {
     }
 
     fn add(&mut self, group: Group) {
-        let bytes = size_of::<Group>() + group.listed.group_id.len() + size_of_val(&*group.offsets);
+        let bytes = size_of::<Group>()
+            + group.listed.group_id.len()
+            + size_of_val(&*group.offsets)
+            + size_of_val(&*group.topics);
         if self.group_bytes + bytes > GROUP_BYTES_MAX {
             self.left_out += 1 + group.offsets.len();
         } else {

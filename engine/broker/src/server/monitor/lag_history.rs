@@ -25,7 +25,9 @@ struct Point {
 pub(super) struct History {
     points: Vec<Point>,
     /// The last log start offset that was seen.
-    pub(super) log_start: i64,
+    pub(super) log_start: Option<i64>,
+    /// Whether the last scrape has learned the high watermark.
+    pub(super) is_current: bool,
 }
 
 /// The time at which a record was appended, in ms since the Unix epoch.

@@ -23,8 +23,8 @@ pub(super) const AS_TEXT: &str =
 /// The smallest integer that a JavaScript number cannot hold.
 pub(super) const LARGE: i64 = (1 << 53) + 1;
 pub(super) const BINARY_BYTES: usize = 1024 * 1024;
-pub(super) const EXPLANATION: &str =
-    "billing is 3 h behind: 0/s in, 0/s out, 3 of 5 partitions have no consumer";
+pub(super) const EXPLANATION: &str = "billing is 3 h behind: 2 records are in partitions without a \
+    committed offset, 0/s in, 0/s out, 3 of 5 partitions have no consumer";
 
 pub(crate) struct Console {
     pub(super) child: Process,
