@@ -5,7 +5,9 @@ use crate::client_file::{BOOTSTRAP_SETTINGS, normalize, read_client_file, unused
 use crate::credential_reload::CredentialReloader;
 use crate::identity_provider::with_jvm_truststore;
 use crate::msk_iam::names_handler;
+use crate::sasl::Credentials;
 use crate::sasl_config::{CredentialSource, SaslConfig, jaas_entry};
+use auth::scram::Hash;
 use http::HttpRequest;
 use http::proxy::Proxies;
 use rustls::ClientConfig;
@@ -155,6 +157,17 @@ impl Security {
         let of_tls =
             overrides.clone().into_iter().filter(|(name, _)| name.starts_with("ssl.")).collect();
         self.tls.iter().for_each(|tls| tls.set_overrides(&of_tls));
+    }
+
+    /// The hash function and the user name, if the client authenticates with SCRAM.
+    #[must_use]
+    pub fn scram_user(&self) -> Option<(Hash, String)> {
+        match &self.sasl()?.source {
+            CredentialSource::Fixed(Credentials::Scram { hash, username, .. }) => {
+                Some((*hash, username.clone()))
+            }
+            _ => None,
+        }
     }
 
     /// Whether the client authenticates with OAUTHBEARER.

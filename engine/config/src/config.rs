@@ -1,7 +1,7 @@
 //! The typed configuration of a node. Settings that depend on each other are validated here.
 
 use crate::audit_log::AUDIT_LOG;
-use crate::initial_users::{self, INITIAL_USERS};
+use crate::initial_users::{self, CONTROLLER_USERS, INITIAL_USERS};
 use crate::limits::{FetchSettings, ListenerLimits, QuotaWindows};
 use crate::listeners::{self, ListenerSetting};
 use crate::logging::{Format, Level};
@@ -343,7 +343,7 @@ impl Config {
             controlled_shutdown: values.flag("controlled.shutdown.enable"),
             described_partitions_max: number("max.request.partition.size.limit") as i32,
             disabled_features: values.disabled_features()?,
-            initial_users: initial_users::parse(get(INITIAL_USERS))?,
+            initial_users: initial_users::parse(INITIAL_USERS, get(INITIAL_USERS))?,
             warnings: Vec::new(),
             queued_request_bytes_max: number("queued.max.request.bytes") as usize,
             queued_response_bytes_max: number("weir.queued.max.answer.bytes") as usize,
@@ -401,6 +401,9 @@ impl Config {
             }
             _ => {}
         }
+        if config.controller.is_none() && !get(CONTROLLER_USERS).is_empty() {
+            values.warn(format!("{CONTROLLER_USERS} takes effect only on controllers."));
+        }
         config.member = member;
         if config.is_broker() {
             config.cordoned = config.cordoned_dirs(get("cordoned.log.dirs"))?;
@@ -431,7 +434,9 @@ impl Config {
         let of_broker = self.listeners.iter().zip(&self.listener_security);
         let of_controller =
             self.controller.iter().map(|one| (&one.listener, &one.listener_security));
-        of_broker.filter(|_| self.is_broker()).chain(of_controller)
+        let extra = self.controller.iter().flat_map(|one| &one.extra_listeners);
+        let extra = extra.map(|one| (&one.setting, &one.security));
+        of_broker.filter(|_| self.is_broker()).chain(of_controller).chain(extra)
     }
 
     /// The TLS and SASL settings of each kind of outgoing connection, such as broker-to-controller,

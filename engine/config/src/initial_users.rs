@@ -1,4 +1,4 @@
-//! The first SCRAM users of a cluster, in the syntax of `kafka-storage format --add-scram`.
+//! The SCRAM users that settings list, in the syntax of `kafka-storage format --add-scram`.
 
 use auth::scram::{Credential, Hash, ITERATIONS};
 use base64::Engine as _;
@@ -10,14 +10,17 @@ use std::num::NonZeroU32;
 
 /// The setting that `--add-scram` appends to.
 pub(super) const INITIAL_USERS: &str = "weir.initial.scram.users";
+/// The setting with the SCRAM users that a controller listener accepts beside the node's own.
+pub(super) const CONTROLLER_USERS: &str = "weir.controller.scram.users";
 
 /// Parses a list of `MECHANISM=[name=NAME,password=PASSWORD]`. The error does not quote the text.
-pub(super) fn parse(mut text: &str) -> Result<SecurityMetadata, String> {
+pub(super) fn parse(setting: &str, mut text: &str) -> Result<SecurityMetadata, String> {
     let mut users = SecurityMetadata::default();
     while !text.is_empty() {
         text = parse_user(text, &mut users).ok_or_else(|| {
+            let flag = if setting == INITIAL_USERS { " (--add-scram)" } else { "" };
             format!(
-                "{INITIAL_USERS} (--add-scram): expected SCRAM-SHA-256=[name=NAME,password=PASSWORD] \
+                "{setting}{flag}: expected SCRAM-SHA-256=[name=NAME,password=PASSWORD] \
                  or the same with SCRAM-SHA-512; put a value that contains ',' or ']' in double \
                  quotes, and keep iterations between 4096 and 16384"
             )

@@ -41,7 +41,7 @@ pub use oauth::KeySetConfig;
 pub use observability::{LOG_FORMAT, parse_log_format};
 pub use reconfiguration::listener_overrides;
 pub use remote_storage::RemoteConfig;
-pub use roles::{ClusterConfig, ControllerConfig, InternalTopic};
+pub use roles::{ClusterConfig, ControllerConfig, ExtraListener, InternalTopic};
 pub use settings::{Kind, SETTINGS, Setting};
 pub use sources::Sources;
 pub use values::{is_known, of_listener, visible_value};

@@ -9,12 +9,13 @@ use crate::settings::SETTINGS;
 use crate::values::{OF_LISTENER, Values, split_listener};
 use auth::authorizer::StandardAuthorizer;
 use auth::jaas::Login;
-use auth::scram::Hash;
+use auth::scram::{Credential, Hash};
 use client::{Security, jaas_section};
 use http::proxy::{NO_PROXY, PROXY, Proxies};
 use metadata::security::SecurityMetadata;
 use properties::JAAS_FILE;
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use transport::Protocol;
 use transport::listener_security::ListenerSecurity;
@@ -249,6 +250,20 @@ impl Values {
             users.set_credential(hash, &name, initial_users::credential(hash, &password));
         }
         Ok(())
+    }
+
+    /// Whether a credential is that of this node's own password on a controller listener.
+    pub(super) fn has_own_password(
+        &self,
+        listener: &ListenerSetting,
+        hash: Hash,
+        credential: &Credential,
+    ) -> bool {
+        let login = self.own_login(&listener.name, hash.mechanism());
+        let password = login.and_then(|login| login.option("password"));
+        password.ok().zip(NonZeroU32::new(credential.iterations)).is_some_and(|(word, rounds)| {
+            hash.server_key(&hash.salted(&word, &credential.salt, rounds)) == credential.server_key
+        })
     }
 
     /// Builds the client side of connections to the listener of this name on other nodes.

@@ -1,10 +1,12 @@
 //! Parses `process.roles` and the settings of the broker and controller roles.
 
+use crate::initial_users::{self, CONTROLLER_USERS};
 use crate::listeners::{self, Endpoint, ListenerSetting, PLAINTEXT, listener_name};
 use crate::values::Values;
 use client::Security;
 use metadata::security::SecurityMetadata;
 use metadata::topic_settings::{OFFSETS_TOPIC, SHARE_STATES_TOPIC, TRANSACTIONS_TOPIC};
+use model::limits::CONTROLLER_LISTENERS_MAX;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -44,11 +46,25 @@ pub struct ClusterConfig {
     pub internal_topics: BTreeMap<&'static str, InternalTopic>,
 }
 
+/// A further listener of the controller, which it serves but does not use to reach other nodes.
+#[derive(Clone, Debug)]
+pub struct ExtraListener {
+    /// The name and address.
+    pub setting: ListenerSetting,
+    /// The TLS and SASL settings.
+    pub security: ListenerSecurity,
+    /// The SCRAM users that the listener accepts.
+    pub users: SecurityMetadata,
+}
+
 /// The settings of the controller that runs in this process.
 #[derive(Clone, Debug)]
 pub struct ControllerConfig {
-    /// The controller listener.
+    /// The first controller listener, whose name the nodes use to reach the controllers.
     pub listener: ListenerSetting,
+    /// The other listeners of `controller.listener.names`. They let the nodes move to another
+    /// security protocol one at a time.
+    pub extra_listeners: Vec<ExtraListener>,
     /// The TLS and SASL settings of the controller listener.
     pub listener_security: ListenerSecurity,
     /// The TLS and SASL settings for connections to other controllers.
@@ -59,8 +75,7 @@ pub struct ControllerConfig {
     pub ids: Option<Vec<i32>>,
     /// Whether the settings name no controller other than this one.
     pub is_sole: bool,
-    /// The SCRAM user that the controller listener accepts. It is the user with which the cluster's
-    /// nodes authenticate to the controllers.
+    /// The SCRAM users that the controller listener accepts.
     pub listener_users: SecurityMetadata,
     /// Whether this controller becomes a voter of an existing cluster automatically.
     pub auto_joins: bool,
@@ -193,9 +208,6 @@ impl Values {
             let is_named = |name: &str| name.eq_ignore_ascii_case(listener_name(entry));
             let is_reserved = self.set.contains_key(CONTROLLER_NAMES)
                 && self.list(CONTROLLER_NAMES).into_iter().any(is_named);
-            if is_reserved && roles.controller && !is_named(&own) {
-                self.warn(format!("{entry} is not served: a controller has one listener, {own}."));
-            }
             !is_reserved || (roles.controller && is_named(&own))
         };
         let served =
@@ -293,9 +305,9 @@ impl Values {
         }
         let number = |name| self.number(name) as u64;
         let metadata_dir = self.text("metadata.log.dir");
-        let mut listener_users = SecurityMetadata::default();
-        self.add_own_scram_user(&listener, TO_CONTROLLERS, &mut listener_users)?;
         Ok(ControllerConfig {
+            listener_users: self.controller_users(&listener)?,
+            extra_listeners: self.extra_listeners(&listener),
             listener_security: self.listener_security(&listener)?,
             to_controllers: self.client_security(
                 &listener.name,
@@ -303,7 +315,6 @@ impl Values {
                 TO_CONTROLLERS,
             )?,
             is_sole,
-            listener_users,
             listener,
             servers,
             ids,
@@ -320,6 +331,58 @@ impl Values {
                 .then(|| number("leader.imbalance.check.interval.seconds") * 1000),
             connections_max: 0,
         })
+    }
+
+    /// The SCRAM users of a controller listener: this node's own, and those of `CONTROLLER_USERS`.
+    fn controller_users(&self, listener: &ListenerSetting) -> Result<SecurityMetadata, String> {
+        let mut users = SecurityMetadata::default();
+        self.add_own_scram_user(listener, TO_CONTROLLERS, &mut users)?;
+        let others = initial_users::parse(CONTROLLER_USERS, self.text(CONTROLLER_USERS))?;
+        for (name, hash, credential) in others.credentials() {
+            if users.credential(hash, name).is_none() {
+                users.set_credential(hash, name, credential.clone());
+            } else if !self.has_own_password(listener, hash, credential) {
+                return Err(format!(
+                    "{CONTROLLER_USERS} has another password for {name} than this node's JAAS \
+                     entry, and a SCRAM user has only one; give the new password a new user name"
+                ));
+            }
+        }
+        Ok(users)
+    }
+
+    /// The controller listeners after the first. One that is unusable causes only a warning, because
+    /// release 0.3.0 ignored them.
+    fn extra_listeners(&self, first: &ListenerSetting) -> Vec<ExtraListener> {
+        let entry = |setting: &str, name: &str| {
+            let mut entries = self.list(setting).into_iter();
+            entries.find(|entry| listener_name(entry).eq_ignore_ascii_case(name))
+        };
+        let mut found: Vec<ExtraListener> = Vec::new();
+        for name in self.list(CONTROLLER_NAMES) {
+            let is_other = |one: &ListenerSetting| !one.name.eq_ignore_ascii_case(name);
+            let is_new = is_other(first) && found.iter().all(|one| is_other(&one.setting));
+            let Some(bound) = entry("listeners", name).filter(|_| is_new) else { continue };
+            let build = || {
+                if found.len() + 1 == CONTROLLER_LISTENERS_MAX {
+                    return Err(format!("a controller has at most {CONTROLLER_LISTENERS_MAX}"));
+                }
+                let advertised = entry("advertised.listeners", name).unwrap_or_default();
+                let mut setting =
+                    listeners::read(bound, advertised, &self.protocols(true)?)?.remove(0);
+                // The first listener may have taken its host from the list of controllers.
+                if setting.advertised.is_none() && setting.address.ip().is_unspecified() {
+                    setting.advertised = Some(Endpoint { host: first.advertised_host(), port: 0 });
+                }
+                let security = self.listener_security(&setting)?;
+                Ok(ExtraListener { users: self.controller_users(&setting)?, security, setting })
+            };
+            match build() {
+                Ok(listener) => found.push(listener),
+                Err(why) => self.warn(self.redact(&format!("{bound} is not served: {why}."))),
+            }
+        }
+        found
     }
 
     pub(crate) fn member(

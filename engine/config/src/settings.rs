@@ -151,7 +151,7 @@ settings! {
     "If set, brokers communicate through the first listener with this security protocol. This is \
      an alternative to inter.broker.listener.name.";
     "controller.listener.names" = "CONTROLLER", Text("NAME"),
-    "Name of the listener that controllers use.";
+    "Names of the listeners that controllers serve. Nodes connect to the first.";
 
     ["TLS"]
     "ssl.keystore.location" = "", Text("FILE"),
@@ -214,6 +214,9 @@ settings! {
     "weir.initial.scram.users" = "", Text("USER[,...]"),
     "SCRAM users that a new cluster creates once, each as \
      SCRAM-SHA-512=[name=NAME,password=SECRET].";
+    "weir.controller.scram.users" = "", Text("USER[,...]"),
+    "SCRAM users that the controller listeners accept beside this node's own, in the syntax of \
+     weir.initial.scram.users. A rotation of the nodes' user needs it.";
     "sasl.mechanism.inter.broker.protocol" = "", Text("NAME"),
     "SASL mechanism for connections between brokers.";
     "sasl.mechanism.controller.protocol" = "", Text("NAME"),

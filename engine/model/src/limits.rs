@@ -1,5 +1,7 @@
 //! The engine's size limits, with compile-time checks that they are consistent.
 
+/// The number of listeners that a controller serves at most.
+pub const CONTROLLER_LISTENERS_MAX: usize = 4;
 /// The size of a v2 batch header.
 pub const BATCH_HEADER_BYTES: usize = 61;
 /// Bytes of a v2 batch that `batchLength` does not count (baseOffset and batchLength itself).

@@ -3,7 +3,7 @@
 //! The settings' types, the redaction of every output and the Helm chart's refusals derive from it.
 
 /// The names of the secret settings. Each is also secret behind a listener's prefix.
-pub const SECRET_SETTINGS: [&str; 12] = [
+pub const SECRET_SETTINGS: [&str; 13] = [
     "sasl.jaas.config",
     "sasl.oauthbearer.client.credentials.client.secret",
     "ssl.key.password",
@@ -12,6 +12,7 @@ pub const SECRET_SETTINGS: [&str; 12] = [
     "ssl.keystore.password",
     "ssl.truststore.certificates",
     "ssl.truststore.password",
+    "weir.controller.scram.users",
     "weir.initial.scram.users",
     "weir.remote.storage.access.key.id",
     "weir.remote.storage.secret.access.key",

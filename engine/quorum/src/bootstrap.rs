@@ -12,6 +12,7 @@ use crate::node::{Node, now_ms};
 use crate::voters::{VoterAt, keys};
 use raft::{ElectionState, Voter};
 use runtime::{random, timer};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -80,7 +81,9 @@ async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, QuorumE
     let expected = usize::try_from(node.settings.defaults.replication_factor).unwrap_or(0).max(2);
     while !node.is_stopping() {
         let Survey { found, missing, may_grow } = survey(node).await;
-        let is_self = |response: &Found| response.voters.first() == Some(&node.me());
+        // DescribeCluster returns the address of one listener.
+        let me = VoterAt { listeners: BTreeMap::new(), ..node.me() };
+        let is_self = |response: &Found| response.voters.first() == Some(&me);
         let is_partial = found.len() < expected || !found.iter().any(is_self);
         let is_complete = missing.is_empty() && !(may_grow && is_partial && now_ms() < settled_at);
         if let Some((cluster_id, voters)) = decide(node, &found, is_complete)? {

@@ -14,7 +14,12 @@ fn voters(node: &Node) -> Vec<VoterAt> {
     if node.cluster_id().is_empty() { vec![node.me()] } else { node.voters().1 }
 }
 
-pub(crate) fn cluster(node: &Node, request: &DescribeClusterRequest) -> DescribeClusterResponse {
+/// Serves DescribeCluster, with the addresses of the listener on which the request arrived.
+pub(crate) fn cluster(
+    node: &Node,
+    listener: &str,
+    request: &DescribeClusterRequest,
+) -> DescribeClusterResponse {
     if request.endpoint_type != CONTROLLERS {
         return DescribeClusterResponse {
             error_code: ErrorCode::MismatchedEndpointType.code(),
@@ -39,7 +44,7 @@ pub(crate) fn cluster(node: &Node, request: &DescribeClusterRequest) -> Describe
         endpoint_type: CONTROLLERS,
         cluster_id: node.cluster_id(),
         controller_id: leader,
-        brokers: all.into_iter().map(broker).collect(),
+        brokers: all.into_iter().map(|voter| broker(voter.on_listener(listener))).collect(),
         ..Default::default()
     }
 }
@@ -135,11 +140,7 @@ pub(crate) fn quorum(node: &Node, request: &DescribeQuorumRequest) -> DescribeQu
     }
     let listens = |voter: VoterAt| QuorumNode {
         node_id: voter.id,
-        listeners: vec![ControllerListener {
-            name: node.settings.listener.clone(),
-            host: voter.host,
-            port: voter.port,
-        }],
+        listeners: voter.endpoints(node.listener_name(0)),
     };
     let topic_name = METADATA_TOPIC.to_owned();
     DescribeQuorumResponse {

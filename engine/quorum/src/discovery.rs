@@ -88,6 +88,7 @@ async fn describe(mut connection: Connection) -> Result<Found, ClientError> {
         directory_id: directory(one.broker_id),
         host: one.host,
         port: one.port as u16,
+        ..VoterAt::default()
     });
     let active = quorum
         .metadata()
@@ -108,10 +109,8 @@ fn responder(quorum: &DescribeQuorumResponse) -> Option<VoterAt> {
         .iter()
         .chain(&reported.observers)
         .find(|one| one.log_end_offset >= 0)?;
-    let at =
-        quorum.nodes.iter().find(|node| node.node_id == itself.replica_id)?.listeners.first()?;
-    let (id, directory_id) = (itself.replica_id, itself.replica_directory_id);
-    Some(VoterAt { id, directory_id, host: at.host.clone(), port: at.port })
+    let at = quorum.nodes.iter().find(|node| node.node_id == itself.replica_id)?;
+    VoterAt::of(itself.replica_id, itself.replica_directory_id, &at.listeners)
 }
 
 /// The result of querying every address of every server in `controller.quorum.bootstrap.servers`

@@ -33,9 +33,17 @@ const SEEN_FOR_MS: i64 = 5 * 60 * 1000;
 /// The fetch state of one connection: its peer, and what the last response reported.
 #[derive(Default)]
 pub(crate) struct ConnectionState {
+    /// The index of the listener that accepted the connection.
+    pub(crate) listener: usize,
     high_watermark: Cell<i64>,
     /// The id and epoch of the broker that sends heartbeats on this connection.
     pub(crate) broker: Cell<Option<(i32, i64)>>,
+}
+
+impl ConnectionState {
+    pub(crate) fn on_listener(listener: usize) -> Self {
+        Self { listener, ..Self::default() }
+    }
 }
 
 /// Serves a Fetch request. The response waits for new records, a higher high watermark or the
@@ -65,7 +73,7 @@ pub(crate) async fn fetch(
     let topic = LogFetchedTopic { topic_id: METADATA_TOPIC_ID, partitions: vec![found] };
     LogFetchResponse {
         responses: vec![topic],
-        node_endpoints: endpoints(node),
+        node_endpoints: endpoints(node, node.listener_name(state.listener)),
         ..Default::default()
     }
 }
@@ -81,14 +89,14 @@ pub(crate) fn check_cluster(node: &Node, requested: Option<&String>) -> Result<(
     }
 }
 
-fn endpoints(node: &Node) -> Vec<NodeEndpoint> {
+fn endpoints(node: &Node, listener: &str) -> Vec<NodeEndpoint> {
     let endpoint = |voter: VoterAt| NodeEndpoint {
         node_id: voter.id,
         host: voter.host,
         port: i32::from(voter.port),
         rack: None,
     };
-    node.voters().1.into_iter().map(endpoint).collect()
+    node.voters().1.into_iter().map(|voter| endpoint(voter.on_listener(listener))).collect()
 }
 
 /// Checks that this node is the leader in the request's epoch.

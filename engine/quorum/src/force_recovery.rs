@@ -175,7 +175,7 @@ impl Survivor {
             id: self.node_id(),
             directory_id: self.identity.directory_id,
             host: "localhost".to_owned(),
-            port: 0,
+            ..VoterAt::default()
         });
         let alone = vec![VoterAt { directory_id: self.identity.directory_id, ..known }];
         let skip = skipped(clock::unix_ms());
@@ -230,6 +230,7 @@ mod tests {
                 directory_id: identity.directory_id,
                 host: "h".to_owned(),
                 port: 1,
+                ..VoterAt::default()
             };
             let voters_batch = |voters: &[VoterAt], offset| {
                 batches::of_control(&[voters::record(voters, "C")], LogEnd { epoch: 1, offset })

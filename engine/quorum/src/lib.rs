@@ -36,7 +36,7 @@ pub use controller::Defaults;
 pub use election_state::has_log_in;
 pub use error::QuorumError;
 pub use force_recovery::Survivor;
-pub use node::{Handle, LogLine, Settings};
+pub use node::{Handle, LogLine, ServedListener, Settings};
 pub use reports::Report;
 pub use serve::{SERVED, run};
 pub use status::{DeniedRequests, Refusals, Status};

@@ -308,8 +308,13 @@ mod tests {
 
     #[test]
     fn voter_set_follows_appends_truncation_and_snapshots() {
-        let voter =
-            |id| VoterAt { id, directory_id: DirectoryId([1; 16]), host: "h".into(), port: 7 };
+        let voter = |id| VoterAt {
+            id,
+            directory_id: DirectoryId([1; 16]),
+            host: "h".into(),
+            port: 7,
+            ..VoterAt::default()
+        };
         let (one, two) = (vec![voter(1)], vec![voter(1), voter(2)]);
         let voters_batch = |voters: &[VoterAt], offset| {
             batches::of_control(&[voters::record(voters, "C")], end(1, offset))

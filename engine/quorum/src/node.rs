@@ -30,10 +30,22 @@ use transport::authenticator::Attempt;
 use transport::listener_security::ListenerSecurity;
 use wire::ApiKey;
 use wire::control_records::{ControlRecord, LeaderChange, VoterId};
+use wire::messages::ControllerListener;
 use wire::metadata_records::MetadataRecord;
 
 /// The logging callback. Its arguments are whether the line is a warning, and the text.
 pub type LogLine = Arc<dyn Fn(bool, &str) + Send + Sync>;
+
+/// One listener of a controller.
+#[derive(Clone)]
+pub struct ServedListener {
+    /// The name, and the advertised host and port.
+    pub at: ControllerListener,
+    /// The TLS and SASL settings.
+    pub security: ListenerSecurity,
+    /// The SCRAM users, which must work before any metadata exists.
+    pub users: SecurityMetadata,
+}
 
 /// The configuration of a controller node.
 #[derive(Clone)]
@@ -44,12 +56,9 @@ pub struct Settings {
     pub is_broker: bool,
     /// The directory that contains the metadata log.
     pub dir: PathBuf,
-    /// The name of the controller listener.
-    pub listener: String,
-    /// The advertised host of the controller listener.
-    pub host: String,
-    /// The advertised port of the controller listener.
-    pub port: u16,
+    /// The controller's listeners, at least one. The controller connects to other controllers on
+    /// their listener with the name of the first.
+    pub listeners: Vec<ServedListener>,
     /// The HOST:PORT of each bootstrap server. If no cluster exists yet, these controllers
     /// bootstrap one and must include this node. If the list is empty, this node bootstraps a
     /// cluster alone.
@@ -79,16 +88,15 @@ pub struct Settings {
     pub scrub_interval: Option<std::time::Duration>,
     /// The maximum number of inbound connections.
     pub connections_max: usize,
-    /// The TLS and SASL settings of the controller listener.
-    pub listener_security: ListenerSecurity,
     /// The TLS and SASL settings for connections to other controllers.
     pub to_controllers: Arc<Security>,
     /// The authorizer. Without one, every request is allowed.
     pub authorizer: Option<Arc<StandardAuthorizer>>,
     /// The SCRAM users with which a new cluster starts.
     pub initial_users: SecurityMetadata,
-    /// The SCRAM users of the controller listener, which must work before any metadata exists.
-    pub listener_users: SecurityMetadata,
+    /// Whether the node is unusable in a cluster without SCRAM users. Such a cluster then gets
+    /// `initial_users` even if it is not new.
+    pub needs_scram_users: bool,
     /// `delete.topic.enable`.
     pub deletes_topics: bool,
     /// The node's static configuration without its secrets, for DescribeConfigs.
@@ -225,12 +233,12 @@ impl Node {
 
     pub(crate) fn on_login_failed(
         &self,
-        peer: Option<SocketAddr>,
+        (listener, peer): (usize, Option<SocketAddr>),
         attempt: Attempt<'_>,
         reason: &str,
     ) {
-        self.handle.refusals.failed_logins.fetch_add(1, Ordering::Relaxed);
-        let listener = &self.settings.listener;
+        self.handle.refusals.failed_logins[listener].fetch_add(1, Ordering::Relaxed);
+        let listener = self.listener_name(listener);
         (self.settings.report)(Report::LoginFailed { listener, peer, attempt, reason });
     }
 
@@ -267,12 +275,23 @@ impl Node {
 
     /// This controller's voter entry: its id, directory id and address.
     pub(crate) fn me(&self) -> VoterAt {
-        VoterAt {
-            id: self.settings.node_id,
-            directory_id: self.directory_id(),
-            host: self.settings.host.clone(),
-            port: self.settings.port,
-        }
+        let me = VoterAt::of(self.settings.node_id, self.directory_id(), &self.endpoints());
+        me.expect("a controller has a listener")
+    }
+
+    /// The advertised addresses of this controller's listeners.
+    pub(crate) fn endpoints(&self) -> Vec<ControllerListener> {
+        self.settings.listeners.iter().map(|listener| listener.at.clone()).collect()
+    }
+
+    /// The name of the listener with this index in the settings.
+    pub(crate) fn listener_name(&self, index: usize) -> &str {
+        &self.settings.listeners[index].at.name
+    }
+
+    /// Selects the address at which this controller connects to a voter.
+    pub(crate) fn outbound(&self, voter: VoterAt) -> VoterAt {
+        voter.on_listener(self.listener_name(0))
     }
 
     /// The offset from which the latest voter set applies, and that set, committed or not. Without
@@ -280,7 +299,8 @@ impl Node {
     pub(crate) fn voters(&self) -> (i64, Vec<VoterAt>) {
         let log = self.log.borrow();
         let reported = log.voters_at(i64::MAX).map(|(at, voters)| (at, voters.to_vec()));
-        reported.unwrap_or_else(|| (0, self.identity.borrow().voters.clone()))
+        let (at, voters) = reported.unwrap_or_else(|| (0, self.identity.borrow().voters.clone()));
+        (at, voters.into_iter().map(|voter| self.outbound(voter)).collect())
     }
 
     /// The other voters, with their current addresses.
@@ -295,7 +315,7 @@ impl Node {
     pub(crate) fn relocate(&self, current: VoterAt) {
         let is_it = |voter: &VoterAt| voter.key().matches(&current.key());
         let Some(logged) = self.voters().1.into_iter().find(is_it) else { return };
-        let current = VoterAt { directory_id: logged.directory_id, ..current };
+        let current = VoterAt { directory_id: logged.directory_id, ..self.outbound(current) };
         let before = self.relocated.borrow_mut().insert(logged.clone(), current.clone());
         if current != *before.as_ref().unwrap_or(&logged) {
             let (id, from, to) = (current.id, logged.address(), current.address());
@@ -309,14 +329,23 @@ impl Node {
     /// The address of another controller, if known.
     pub(crate) fn peer(&self, id: i32) -> Option<VoterAt> {
         let received = self.advertised_peer.borrow().clone().filter(|received| received.id == id);
-        received.or_else(|| self.peers().into_iter().find(|peer| peer.id == id))
+        let logged = self.peers().into_iter().find(|peer| peer.id == id);
+        match (received, logged) {
+            // A Vote response has the address of only one listener.
+            (Some(received), Some(logged))
+                if received.listeners.is_empty() && received.address() == logged.address() =>
+            {
+                Some(VoterAt { listeners: logged.listeners, ..received })
+            }
+            (received, logged) => received.or(logged),
+        }
     }
 
     /// Records a controller's advertised address, which overrides the one in the log.
-    pub(crate) fn set_advertised_peer(&self, id: i32, host: String, port: u16) {
-        let received = VoterAt { id, directory_id: DirectoryId::ZERO, host, port };
-        if id != self.settings.node_id {
-            *self.advertised_peer.borrow_mut() = Some(received);
+    pub(crate) fn set_advertised_peer(&self, id: i32, listeners: &[ControllerListener]) {
+        let received = VoterAt::of(id, DirectoryId::ZERO, listeners);
+        if let Some(received) = received.filter(|_| id != self.settings.node_id) {
+            *self.advertised_peer.borrow_mut() = Some(self.outbound(received));
         }
     }
 
@@ -441,18 +470,7 @@ impl Node {
             // These share one batch with the bootstrap records, so that they commit atomically.
             controller.begin_with(self.handle.initial_records.get().cloned().unwrap_or_default());
         }
-        let users = controller.state().secured.missing_users(&self.settings.initial_users);
-        match (users.len(), begins) {
-            (0, _) => {}
-            (count, true) => {
-                self.info(&format!("The cluster starts with {count} initial SCRAM credentials."));
-                controller.begin_with(users);
-            }
-            _ => self.warn(
-                "An initial SCRAM user does not exist. Only a new cluster creates these users; \
-                 run `weir user set`.",
-            ),
-        }
+        self.create_initial_users(&mut controller, begins);
         if !self.settings.is_broker {
             let in_force = controller.state().set_on(RESOURCE_BROKER, "");
             let overridden = overridden_settings(&self.settings.defaults.on_broker, &in_force);
@@ -461,6 +479,26 @@ impl Node {
         *self.active.borrow_mut() = Some((epoch, controller));
         self.info(&format!("This controller is active. epoch={epoch}"));
         self.write_decisions()
+    }
+
+    /// Creates the initial SCRAM users of a new cluster, or of one that admits no client without
+    /// them. In any other cluster, a missing user may have been deleted on purpose.
+    fn create_initial_users(&self, controller: &mut Controller, is_new: bool) {
+        let known = &controller.state().secured;
+        let is_locked = self.settings.needs_scram_users && known.credentials().next().is_none();
+        let users = known.missing_users(&self.settings.initial_users);
+        match (users.len(), is_new || is_locked) {
+            (0, _) => {}
+            (count, true) => {
+                self.info(&format!("The cluster starts with {count} initial SCRAM credentials."));
+                controller.begin_with(users);
+            }
+            _ => self.warn(
+                "An initial SCRAM user does not exist, and this cluster does not create it. Run \
+                 `weir user set`. If no administrator can authenticate, first restart the nodes \
+                 with their previous listeners.",
+            ),
+        }
     }
 
     fn leader_change(&self) -> LeaderChange {
@@ -473,7 +511,7 @@ impl Node {
     }
 
     pub(crate) fn voters_record(&self, voters: &[VoterAt]) -> ControlRecord {
-        voters::record(voters, &self.settings.listener)
+        voters::record(voters, self.listener_name(0))
     }
 
     /// Appends a voters record, which takes effect immediately, and returns the new log end offset.

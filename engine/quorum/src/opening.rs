@@ -114,11 +114,13 @@ fn other_controllers(
     let reported = log.voters_at(i64::MAX).map(|(_, voters)| voters);
     let voters = known.map(|known| &known.voters[..]).or(reported).unwrap_or_default();
     let others = voters.iter().filter(|voter| voter.id != settings.node_id);
-    let mut all: BTreeSet<String> = others.map(VoterAt::address).collect();
+    let own = &settings.listeners[0].at;
+    let address = |voter: &VoterAt| voter.clone().on_listener(&own.name).address();
+    let mut all: BTreeSet<String> = others.map(address).collect();
     if voters.is_empty() || !all.is_empty() {
         all.extend(settings.servers.iter().cloned());
     }
-    all.retain(|address| *address != format!("{}:{}", settings.host, settings.port));
+    all.retain(|address| *address != format!("{}:{}", own.host, own.port));
     all
 }
 

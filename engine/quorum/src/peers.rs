@@ -186,7 +186,9 @@ pub(crate) async fn send_vote(
     let is_news = leader < 0 && reported.leader_epoch >= epoch;
     for at in response.node_endpoints {
         if is_news || node.peer(at.node_id).is_none() {
-            node.set_advertised_peer(at.node_id, at.host, at.port);
+            let listener =
+                ControllerListener { host: at.host, port: at.port, ..Default::default() };
+            node.set_advertised_peer(at.node_id, &[listener]);
         }
     }
     Ok(VoteResult {
@@ -210,16 +212,11 @@ async fn begin_quorum_epoch(
         leader_epoch: epoch,
     };
     let topic_name = METADATA_TOPIC.to_owned();
-    let me = node.me();
     let request = BeginQuorumEpochRequest {
         cluster_id: Some(node.cluster_id()),
         voter_id: peer.id,
         topics: vec![BeginQuorumEpochTopic { topic_name, partitions: vec![partition] }],
-        leader_endpoints: vec![ControllerListener {
-            name: node.settings.listener.clone(),
-            host: me.host,
-            port: me.port,
-        }],
+        leader_endpoints: node.endpoints(),
     };
     let response: BeginQuorumEpochResponse = connection.request(&request).await?;
     let reported = response.topics.iter().flat_map(|topic| &topic.partitions).next();

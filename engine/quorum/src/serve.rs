@@ -96,24 +96,27 @@ const REVOCATION_CHECK: Duration = Duration::from_secs(1);
 /// The time that shutdown allows for sending EndQuorumEpoch. Voters that miss it time out instead.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs a controller on the calling thread until it is stopped or fails.
-pub async fn run(settings: Settings, listener: Listener, handle: Arc<Handle>) {
-    if let Err(why) = serve(settings, listener, &handle).await {
+/// Runs a controller on the calling thread until it is stopped or fails. `sockets` has one entry for
+/// each of the listeners in `settings`.
+pub async fn run(settings: Settings, sockets: Vec<Listener>, handle: Arc<Handle>) {
+    if let Err(why) = serve(settings, sockets, &handle).await {
         let _ = handle.failure.set(why.into());
     }
 }
 
 async fn serve(
     settings: Settings,
-    listener: Listener,
+    sockets: Vec<Listener>,
     handle: &Arc<Handle>,
 ) -> Result<(), QuorumError> {
     let Some((identity, files, log)) = opening::open(&settings, handle).await? else {
         return Ok(());
     };
     let node = Rc::new(Node::new(settings, Arc::clone(handle), identity, log));
-    let listener = Rc::new(listener);
-    spawn(accept(Rc::clone(&node), Rc::clone(&listener)));
+    let sockets = Vec::from_iter(sockets.into_iter().map(Rc::new));
+    for (index, socket) in sockets.iter().enumerate() {
+        spawn(accept(Rc::clone(&node), index, Rc::clone(socket)));
+    }
     spawn(watch_stop_flag(Rc::clone(&node)));
     while node.awaits_initial_records() {
         timer::sleep(POLL_INTERVAL).await;
@@ -145,7 +148,7 @@ async fn serve(
     timer::before(Some(clock::now() + RESIGN_TIMEOUT), peers::resign(&node)).await;
     node.publish();
     node.log_decisions_in_doubt();
-    listener.shutdown();
+    sockets.iter().for_each(|socket| socket.shutdown());
     Ok(())
 }
 
@@ -157,10 +160,10 @@ async fn watch_stop_flag(node: Rc<Node>) {
     node.changed.notify();
 }
 
-async fn accept(node: Rc<Node>, listener: Rc<Listener>) {
+async fn accept(node: Rc<Node>, index: usize, listener: Rc<Listener>) {
     while !node.is_stopping() {
         match listener.accept().await {
-            Ok(socket) => spawn(serve_connection(Rc::clone(&node), socket)),
+            Ok(socket) => spawn(serve_connection(Rc::clone(&node), index, socket)),
             Err(_) if node.is_stopping() => return,
             Err(error) => {
                 node.warn(&format!("The controller cannot accept a connection: {error}."));
@@ -170,15 +173,15 @@ async fn accept(node: Rc<Node>, listener: Rc<Listener>) {
     }
 }
 
-async fn serve_connection(node: Rc<Node>, socket: Socket) {
-    let state = ConnectionState::default();
+async fn serve_connection(node: Rc<Node>, listener: usize, socket: Socket) {
+    let state = ConnectionState::on_listener(listener);
     let (peer, socket) = (socket.peer_address(), Rc::new(socket));
     let connection = node.connections.admit(Rc::clone(&socket), clock::now());
     let pool = Rc::new(RefCell::new(ReceivePool::new(64 * 1024, 1)));
-    match node.settings.listener_security.open(socket, &pool).await {
+    match node.settings.listeners[listener].security.open(socket, &pool).await {
         Ok((stream, login)) => {
             if login.is_by_certificate {
-                report_authenticated(&node, &login, Attempt::TLS.mechanism);
+                report_authenticated(&node, listener, &login, Attempt::TLS.mechanism);
             }
             let certificate = login.certificate.clone();
             let who = Arc::clone(login.identity());
@@ -195,7 +198,9 @@ async fn serve_connection(node: Rc<Node>, socket: Socket) {
             race(serve_requests(&node, &connection, &stream, peer, login, &state), revoked).await;
         }
         Err(AdmissionError::Closed) => {}
-        Err(why) => node.on_login_failed(peer, Attempt::of_handshake(&why), &why.to_string()),
+        Err(why) => {
+            node.on_login_failed((listener, peer), Attempt::of_handshake(&why), &why.to_string())
+        }
     }
     node.connections.forget(&connection);
     drop(connection);
@@ -204,8 +209,8 @@ async fn serve_connection(node: Rc<Node>, socket: Socket) {
     }
 }
 
-fn report_authenticated(node: &Node, login: &Login, mechanism: &'static str) {
-    let (listener, who) = (&node.settings.listener, login.identity());
+fn report_authenticated(node: &Node, listener: usize, login: &Login, mechanism: &'static str) {
+    let (listener, who) = (node.listener_name(listener), login.identity());
     (node.settings.report)(Report::Authenticated { listener, who, mechanism });
 }
 
@@ -235,7 +240,7 @@ async fn serve_requests(
             }
             let (out, ends) = handle_frame(node, &mut login, state, &frame).await;
             if let (Some(why), None) = (login.rejection(), &ends) {
-                node.on_login_failed(peer, login.attempt(), why);
+                node.on_login_failed((state.listener, peer), login.attempt(), why);
             }
             let is_sent =
                 out.is_empty() || stream.send(&mut vec![SharedBytes::copy_of(&out)]).await.is_ok();
@@ -243,7 +248,7 @@ async fn serve_requests(
                 return match login.has_failed() {
                     // This failure was already reported at its first rejected SASL step.
                     true if login.rejection().is_some() => {}
-                    true => node.on_login_failed(peer, login.attempt(), &why),
+                    true => node.on_login_failed((state.listener, peer), login.attempt(), &why),
                     false => node.on_connection_closed(peer, &why),
                 };
             }
@@ -269,8 +274,8 @@ async fn handle_frame(
     frame: &[u8],
 ) -> (Vec<u8>, Option<String>) {
     // The controller listener authenticates only the SCRAM users from the static configuration.
-    let credential =
-        |hash, user: &str| node.settings.listener_users.credential(hash, user).cloned();
+    let listener = &node.settings.listeners[state.listener];
+    let credential = |hash, user: &str| listener.users.credential(hash, user).cloned();
     let was_authenticating = login.is_authenticating();
     let close = |why: String| (Vec::new(), Some(why));
     match login.on_frame(frame, credential) {
@@ -290,12 +295,12 @@ async fn handle_frame(
         }
         Ok(Turn::Answered(out)) => {
             if was_authenticating && !login.is_authenticating() {
-                report_authenticated(node, login, login.attempt().mechanism);
+                report_authenticated(node, state.listener, login, login.attempt().mechanism);
             }
             (out, None)
         }
         Ok(Turn::Refused(out, why)) => {
-            timer::sleep(node.settings.listener_security.failed_authentication_delay).await;
+            timer::sleep(listener.security.failed_authentication_delay).await;
             (out, Some(why))
         }
     }
@@ -361,6 +366,7 @@ async fn handle_request(
         (node.settings.report)(Report::AdminRequest { who, key, client_id });
     }
     begin_response(&mut out, key, version, header.correlation_id);
+    let listener = node.listener_name(state.listener);
     match key {
         ApiKey::Fetch => {
             fetches::fetch(node, state, &read(body, version)?).await.encode(&mut out, version);
@@ -368,16 +374,18 @@ async fn handle_request(
         ApiKey::FetchSnapshot => {
             fetches::snapshot(node, &read(body, version)?).encode(&mut out, version);
         }
-        ApiKey::Vote => vote(node, &read(body, version)?).await.encode(&mut out, version),
+        ApiKey::Vote => vote(node, listener, &read(body, version)?).await.encode(&mut out, version),
         ApiKey::BeginQuorumEpoch => {
             begin_epoch(node, &read(body, version)?).await.encode(&mut out, version);
         }
         ApiKey::UpdateRaftVoter => {
-            voter_changes::update(node, &read(body, version)?).await.encode(&mut out, version);
+            voter_changes::update(node, listener, &read(body, version)?)
+                .await
+                .encode(&mut out, version);
         }
         ApiKey::EndQuorumEpoch => end_epoch(node, &read(body, version)?).encode(&mut out, version),
         ApiKey::DescribeCluster => {
-            describe_cluster(node, who, &read(body, version)?).encode(&mut out, version);
+            describe_cluster(node, who, listener, &read(body, version)?).encode(&mut out, version);
         }
         ApiKey::DescribeConfigs => {
             crate::configs::describe(node, who, &read(body, version)?).encode(&mut out, version);
@@ -403,10 +411,11 @@ async fn handle_request(
 fn describe_cluster(
     node: &Node,
     who: &Identity,
+    listener: &str,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     if is_node(node, who) || require(node, who, ApiKey::DescribeCluster, Operation::Alter) {
-        return describe::cluster(node, request);
+        return describe::cluster(node, listener, request);
     }
     let why =
         format!("{} is not authorized; if it is a node, add it to super.users", who.principal);
@@ -550,7 +559,7 @@ fn api_versions(node: &Node, is_known: bool) -> ApiVersionsResponse {
     }
 }
 
-async fn vote(node: &Node, request: &VoteRequest) -> VoteResponse {
+async fn vote(node: &Node, listener: &str, request: &VoteRequest) -> VoteResponse {
     let refused =
         |error: ErrorCode| VoteResponse { error_code: error.code(), ..Default::default() };
     if let Err(error) = check_cluster(node, request.cluster_id.as_ref()) {
@@ -589,10 +598,8 @@ async fn vote(node: &Node, request: &VoteRequest) -> VoteResponse {
     let topics = vec![VotedTopic { topic_name, partitions: vec![partition] }];
     let (id, me) = (node.leader().0, node.me());
     let leader = if id == me.id { Some(me) } else { node.peer(id) };
-    let leader = leader.map(|leader| ControllerEndpoint {
-        node_id: leader.id,
-        host: leader.host,
-        port: leader.port,
+    let leader = leader.map(|leader| leader.on_listener(listener)).map(|leader| {
+        ControllerEndpoint { node_id: leader.id, host: leader.host, port: leader.port }
     });
     VoteResponse { topics, node_endpoints: leader.into_iter().collect(), ..Default::default() }
 }
@@ -617,8 +624,8 @@ async fn begin_epoch(node: &Node, request: &BeginQuorumEpochRequest) -> BeginQuo
     }
     if let Some(partition) = request.topics.iter().flat_map(|topic| &topic.partitions).next() {
         let (leader, epoch) = (NodeId(partition.leader_id), partition.leader_epoch);
-        if let Some(at) = request.leader_endpoints.first().filter(|_| epoch >= node.leader().1) {
-            node.set_advertised_peer(partition.leader_id, at.host.clone(), at.port);
+        if epoch >= node.leader().1 {
+            node.set_advertised_peer(partition.leader_id, &request.leader_endpoints);
         }
         node.with_raft(|voter, now| voter.on_leader(leader, epoch, now));
         if let Err(error) = node.until_saved().await {

@@ -1,5 +1,6 @@
 //! A controller's state and counters for metrics, which any thread reads without waiting.
 
+use model::limits::CONTROLLER_LISTENERS_MAX;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
 use wire::ApiKey;
 
@@ -85,7 +86,7 @@ impl DeniedRequests {
 #[derive(Debug, Default)]
 pub struct Refusals {
     /// Failed TLS handshakes and SASL authentications on the controller listener.
-    pub failed_logins: AtomicU64,
+    pub failed_logins: [AtomicU64; CONTROLLER_LISTENERS_MAX],
     /// Denied requests.
     pub denied: DeniedRequests,
 }

@@ -101,12 +101,11 @@ fn voter_at(
     directory_id: DirectoryId,
     listeners: &[ControllerListener],
 ) -> Result<VoterAt, Refusal> {
-    let own = listeners.iter().find(|one| one.name == node.settings.listener);
-    let Some(at) = own.or(listeners.first()) else {
+    let Some(voter) = VoterAt::of(id, directory_id, listeners) else {
         let why = format!("controller {id} advertises no listener");
         return Err((ErrorCode::InvalidRequest, why));
     };
-    Ok(VoterAt { id, directory_id, host: at.host.clone(), port: at.port })
+    Ok(node.outbound(voter))
 }
 
 /// Handles AddRaftVoter.
@@ -263,6 +262,7 @@ pub(crate) async fn move_to(node: &Node, new: VoterAt) -> Result<(), Refusal> {
 /// Handles UpdateRaftVoter.
 pub(crate) async fn update(
     node: &Node,
+    listener: &str,
     request: &UpdateRaftVoterRequest,
 ) -> UpdateRaftVoterResponse {
     let moved = async {
@@ -272,10 +272,8 @@ pub(crate) async fn update(
     };
     let (error_code, _) = error_fields(moved.await);
     let (leader_id, leader_epoch) = node.leader();
-    let (host, port) = match node.peer(leader_id) {
-        Some(leader) => (leader.host, i32::from(leader.port)),
-        None => (node.settings.host.clone(), i32::from(node.settings.port)),
-    };
+    let leader = node.peer(leader_id).unwrap_or_else(|| node.me()).on_listener(listener);
+    let (host, port) = (leader.host, i32::from(leader.port));
     let current_leader = QuorumLeader { leader_id, leader_epoch, host, port };
     UpdateRaftVoterResponse { error_code, current_leader, ..Default::default() }
 }

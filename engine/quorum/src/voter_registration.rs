@@ -4,7 +4,7 @@
 use crate::discovery::{locate_voters, settings};
 use crate::election_state::fresh_id;
 use crate::error::QuorumError;
-use crate::node::{Node, now_ms};
+use crate::node::{Node, ServedListener, now_ms};
 use crate::peers::send_vote;
 use crate::requests::decide;
 use crate::voter_changes;
@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use wire::messages::{
-    AddRaftVoterRequest, AddRaftVoterResponse, ControllerListener, ControllerRegistrationRequest,
+    AddRaftVoterRequest, AddRaftVoterResponse, ControllerRegistrationRequest,
     ControllerRegistrationResponse, KRaftLevels, RegisteredFeature, RegisteredListener,
     UpdateRaftVoterRequest, UpdateRaftVoterResponse,
 };
@@ -116,7 +116,11 @@ pub(crate) async fn maintain(node: Rc<Node>) {
                 remember(&node, voters);
                 continue;
             }
-            Some(known) if known.key().matches(&me.key()) => update_address(&node, me).await,
+            Some(known) if known.key().matches(&me.key()) => {
+                // A leader of release 0.3.0 or earlier records only one of several listeners.
+                pause = if me.listeners.is_empty() { pause } else { timeout };
+                update_address(&node, me).await
+            }
             Some(_) => replace_former(&node, me, voters).await,
             None if !node.settings.auto_join && !replaces_former_voter(&node, &me) => {
                 Err(QuorumError::Configuration(format!(
@@ -176,11 +180,11 @@ fn remember(node: &Node, voters: Vec<VoterAt>) {
 /// (KIP-919).
 async fn register(node: &Rc<Node>, incarnation_id: TopicId) -> Result<(), QuorumError> {
     let me = node.me();
-    let listener = RegisteredListener {
-        name: node.settings.listener.clone(),
-        host: me.host,
-        port: me.port,
-        security_protocol: node.settings.listener_security.protocol.number(),
+    let listener = |ServedListener { at, security, .. }: &ServedListener| RegisteredListener {
+        name: at.name.clone(),
+        host: at.host.clone(),
+        port: at.port,
+        security_protocol: security.protocol.number(),
     };
     let feature = |(name, low, high): &(&str, i16, i16)| RegisteredFeature {
         name: (*name).to_owned(),
@@ -191,7 +195,7 @@ async fn register(node: &Rc<Node>, incarnation_id: TopicId) -> Result<(), Quorum
         controller_id: me.id,
         incarnation_id,
         zk_migration_ready: false,
-        listeners: vec![listener],
+        listeners: node.settings.listeners.iter().map(listener).collect(),
         features: FEATURES.iter().map(feature).collect(),
     };
     let response: ControllerRegistrationResponse = match node.leader().0 == me.id {
@@ -210,11 +214,6 @@ async fn connect(node: &Node) -> Result<Connection, QuorumError> {
     Ok(Connection::open(&peer.address(), &settings).await?)
 }
 
-fn listener(node: &Node, me: &VoterAt) -> Vec<ControllerListener> {
-    let (name, host) = (node.settings.listener.clone(), me.host.clone());
-    vec![ControllerListener { name, host, port: me.port }]
-}
-
 async fn update_address(node: &Rc<Node>, me: VoterAt) -> Result<(), QuorumError> {
     let (leader, current_leader_epoch) = node.leader();
     if leader == me.id {
@@ -227,7 +226,7 @@ async fn update_address(node: &Rc<Node>, me: VoterAt) -> Result<(), QuorumError>
         current_leader_epoch,
         voter_id: me.id,
         voter_directory_id: me.directory_id,
-        listeners: listener(node, &me),
+        listeners: node.endpoints(),
         k_raft_version_feature: KRaftLevels { max_supported_version: 1, ..Default::default() },
     };
     let response: UpdateRaftVoterResponse = connect(node).await?.request(&request).await?;
@@ -240,7 +239,7 @@ async fn request_add_voter(node: &Node, me: VoterAt) -> Result<(), QuorumError> 
         timeout_ms: CHANGE_TIMEOUT.as_millis() as i32,
         voter_id: me.id,
         voter_directory_id: me.directory_id,
-        listeners: listener(node, &me),
+        listeners: node.endpoints(),
         ..Default::default()
     };
     let response: AddRaftVoterResponse = connect(node).await?.request(&request).await?;

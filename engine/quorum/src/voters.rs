@@ -4,12 +4,14 @@ use crate::error::QuorumError;
 use model::{DirectoryId, RecordBatch};
 use raft::{NodeId, ReplicaKey};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use wire::control_records::{
     ControlRecord, KRaftVersion, KRaftVersions, VoterEndpoint, VoterRecord, Voters,
 };
+use wire::messages::ControllerListener;
 
 /// A voter's identity and endpoint.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct VoterAt {
     /// The voter's `node.id`.
     pub(crate) id: i32,
@@ -18,6 +20,10 @@ pub(crate) struct VoterAt {
     pub(crate) directory_id: DirectoryId,
     pub(crate) host: String,
     pub(crate) port: u16,
+    /// The host and port of each listener by its name, if the voter has several. `host` and `port`
+    /// are then those of one of them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) listeners: BTreeMap<String, (String, u16)>,
 }
 
 /// Serializes an id in the text form that Kafka's tools print.
@@ -51,6 +57,42 @@ pub(crate) fn address_of(host: &str, port: u16) -> String {
 }
 
 impl VoterAt {
+    /// A voter at the first of these listeners, or `None` if there is none.
+    pub(crate) fn of(
+        id: i32,
+        directory_id: DirectoryId,
+        listeners: &[ControllerListener],
+    ) -> Option<Self> {
+        let ControllerListener { host, port, .. } = listeners.first()?.clone();
+        let several = listeners.iter().filter(|_| listeners.len() > 1);
+        let listeners = several.map(|one| (one.name.clone(), (one.host.clone(), one.port)));
+        Some(Self { id, directory_id, host, port, listeners: listeners.collect() })
+    }
+
+    /// The voter with the address of the named listener, if it has one of that name.
+    pub(crate) fn on_listener(mut self, name: &str) -> Self {
+        if let Some(at) = self.listeners.get(name) {
+            (self.host, self.port) = at.clone();
+        }
+        self
+    }
+
+    /// All listeners, beginning with that of `host` and `port`. A sole listener is called `name`.
+    pub(crate) fn endpoints(&self, name: &str) -> Vec<ControllerListener> {
+        let listener = |name: &str, host: &str, port| ControllerListener {
+            name: name.to_owned(),
+            host: host.to_owned(),
+            port,
+        };
+        if self.listeners.is_empty() {
+            return vec![listener(name, &self.host, self.port)];
+        }
+        let all = self.listeners.iter().map(|(name, (host, port))| listener(name, host, *port));
+        let mut all = Vec::from_iter(all);
+        all.sort_by_key(|one| (&one.host, one.port) != (&self.host, self.port));
+        all
+    }
+
     pub(crate) fn key(&self) -> ReplicaKey {
         key(self.id, self.directory_id)
     }
@@ -60,16 +102,13 @@ impl VoterAt {
     }
 }
 
-/// Builds the voters record. `listener` is the name of every voter's endpoint.
+/// Builds the voters record. `listener` names the endpoint of each voter that has only one.
 pub(crate) fn record(voters: &[VoterAt], listener: &str) -> ControlRecord {
+    let endpoint = |ControllerListener { name, host, port }| VoterEndpoint { name, host, port };
     let voter = |voter: &VoterAt| VoterRecord {
         voter_id: voter.id,
         voter_directory_id: voter.directory_id,
-        endpoints: vec![VoterEndpoint {
-            name: listener.to_owned(),
-            host: voter.host.clone(),
-            port: voter.port,
-        }],
+        endpoints: voter.endpoints(listener).into_iter().map(endpoint).collect(),
         k_raft_version_feature: KRaftVersions { max_supported_version: 1, ..Default::default() },
     };
     let voters = voters.iter().map(voter).collect();
@@ -99,9 +138,12 @@ pub(crate) fn voters_in(batch: RecordBatch<'_>) -> Result<Option<Vec<VoterAt>>, 
             continue;
         };
         let voter = |voter: VoterRecord| {
-            let VoterEndpoint { host, port, .. } =
-                voter.endpoints.into_iter().next().unwrap_or_default();
-            VoterAt { id: voter.voter_id, directory_id: voter.voter_directory_id, host, port }
+            let (id, directory_id) = (voter.voter_id, voter.voter_directory_id);
+            let listener =
+                |VoterEndpoint { name, host, port }| ControllerListener { name, host, port };
+            let listeners = Vec::from_iter(voter.endpoints.into_iter().map(listener));
+            let without_address = VoterAt { id, directory_id, ..VoterAt::default() };
+            VoterAt::of(id, directory_id, &listeners).unwrap_or(without_address)
         };
         latest = Some(read.voters.into_iter().map(voter).collect());
     }

@@ -116,6 +116,13 @@ impl ListenerSecurity {
         self.sasl.iter().for_each(|sasl| sasl.set_overrides(&of_sasl));
     }
 
+    /// Whether every client of the listener needs a SCRAM credential.
+    #[must_use]
+    pub fn enables_only_scram(&self) -> bool {
+        let is_scram = |one: &Mechanism| matches!(one, Mechanism::Scram(_));
+        self.sasl.as_ref().is_some_and(|sasl| sasl.current().served.iter().all(is_scram))
+    }
+
     /// The validator of a listener that enables OAUTHBEARER.
     #[must_use]
     pub fn token_validator(&self) -> Option<&Arc<TokenValidator>> {

@@ -22,7 +22,7 @@ pub(crate) type NamedListener = (String, ListenerSecurity);
 pub(crate) struct SecurityCounts {
     /// The broker's listeners in the order of `Node::listeners`, with their failed authentications.
     listeners: Vec<(NamedListener, AtomicU64)>,
-    controller_listener: Option<NamedListener>,
+    controller_listeners: Vec<NamedListener>,
     tls_files: Vec<(String, TlsFiles)>,
     /// Shared with the controller, if the node has one.
     refusals: Arc<Refusals>,
@@ -31,15 +31,15 @@ pub(crate) struct SecurityCounts {
 impl SecurityCounts {
     pub(crate) fn new(
         listeners: impl Iterator<Item = NamedListener>,
-        controller: Option<(NamedListener, Arc<Refusals>)>,
+        controller: Option<(Vec<NamedListener>, Arc<Refusals>)>,
         tls_files: Vec<(String, TlsFiles)>,
     ) -> Self {
-        let (controller_listener, refusals) = controller.unzip();
+        let (controller_listeners, refusals) = controller.unwrap_or_default();
         Self {
             listeners: listeners.map(|listener| (listener, AtomicU64::new(0))).collect(),
-            controller_listener,
+            controller_listeners,
             tls_files,
-            refusals: refusals.unwrap_or_default(),
+            refusals,
         }
     }
 
@@ -72,8 +72,7 @@ impl SecurityCounts {
 
     /// Writes the metrics in Prometheus's text format.
     pub(crate) fn put(&self, out: &mut String) {
-        let of_controller = self.controller_listener.iter();
-        let of_controller = of_controller.map(|listener| (listener, &self.refusals.failed_logins));
+        let of_controller = self.controller_listeners.iter().zip(&self.refusals.failed_logins);
         let of_broker = self.listeners.iter().map(|(listener, failed)| (listener, failed));
         let all: Vec<_> = of_broker.chain(of_controller).collect();
         let failed = all.iter().map(|((name, _), failed)| (name, failed.load(Ordering::Relaxed)));

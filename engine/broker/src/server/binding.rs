@@ -2,15 +2,16 @@
 
 use crate::shard::advertised_brokers::advertised_id;
 use crate::shard::node::ServedListener;
-use config::Config;
 use config::listeners::{Endpoint, ListenerSetting};
 use config::logging::{info, warning};
+use config::{Config, ExtraListener};
 use runtime::socket::Listener;
 use runtime::{clock, timer};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 use storage::directory::data_dir::DataDir;
+use wire::messages::ControllerListener;
 
 /// A port that is in use is tried again for this time.
 const PORT_WAIT: Duration = Duration::from_secs(1);
@@ -160,8 +161,11 @@ pub(super) struct Bound {
     pub(super) addresses: Vec<Vec<SocketAddr>>,
     /// For each shard, a socket for each listener.
     pub(super) listeners: Vec<Vec<Listener>>,
-    pub(super) controller: Option<(Listener, Endpoint)>,
+    pub(super) controller: Vec<BoundController>,
 }
+
+/// The socket of a controller listener, and the settings with which the controller serves it.
+pub(super) type BoundController = (Listener, quorum::ServedListener);
 
 pub(super) async fn bind_all(config: &Config, shards: usize) -> Result<Bound, String> {
     let count = advertised_count(config, shards)?;
@@ -185,15 +189,31 @@ pub(super) async fn bind_all(config: &Config, shards: usize) -> Result<Bound, St
     Ok(Bound { addresses, listeners, controller })
 }
 
-/// Binds the listener of this process's controller, and derives its advertised endpoint.
-pub(super) async fn bind_controller(
-    config: &Config,
-) -> Result<Option<(Listener, Endpoint)>, String> {
-    let Some(here) = &config.controller else { return Ok(None) };
-    let listener = bind_alone(here.listener.address, "listeners", config).await?;
-    let address = listener.local_address().map_err(|error| error.to_string())?;
-    let advertised = served_at(&here.listener, &[address]).advertised.remove(0);
-    Ok(Some((listener, advertised)))
+/// Binds the listeners of this process's controller, if it has one, and derives their advertised
+/// endpoints. Only the first is required.
+pub(super) async fn bind_controller(config: &Config) -> Result<Vec<BoundController>, String> {
+    let Some(here) = &config.controller else { return Ok(Vec::new()) };
+    let bind = async |ExtraListener { setting, security, users }| {
+        let socket = bind_alone(setting.address, "listeners", config).await?;
+        let address = socket.local_address().map_err(|error| error.to_string())?;
+        let Endpoint { host, port } = served_at(&setting, &[address]).advertised.remove(0);
+        let at = ControllerListener { name: setting.name, host, port };
+        Ok::<_, String>((socket, quorum::ServedListener { at, security, users }))
+    };
+    let (security, users) = (here.listener_security.clone(), here.listener_users.clone());
+    let first = ExtraListener { setting: here.listener.clone(), security, users };
+    let mut all = vec![bind(first).await?];
+    for extra in &here.extra_listeners {
+        match bind(extra.clone()).await {
+            Ok(bound) => all.push(bound),
+            Err(why) => warning!(
+                "The controller does not serve this listener.",
+                listener = extra.setting.name,
+                error = why
+            ),
+        }
+    }
+    Ok(all)
 }
 
 pub(super) fn addresses_of(listeners: &[Listener]) -> Result<Vec<SocketAddr>, String> {

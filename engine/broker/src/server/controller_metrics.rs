@@ -47,8 +47,10 @@ pub(super) fn security_counts(config: &Config, controller: Option<&Handle>) -> S
     let names = config.listeners.iter().map(|listener| listener.name.clone());
     let listeners = names.zip(config.listener_security.iter().cloned()).filter(|_| is_broker);
     let controller = config.controller.as_ref().zip(controller).map(|(here, handle)| {
-        let listener = (here.listener.name.clone(), here.listener_security.clone());
-        (listener, Arc::clone(&handle.refusals))
+        let extra = here.extra_listeners.iter().map(|one| (&one.setting, &one.security));
+        let all = [(&here.listener, &here.listener_security)].into_iter().chain(extra);
+        let all = all.map(|(setting, security)| (setting.name.clone(), security.clone()));
+        (all.collect(), Arc::clone(&handle.refusals))
     });
     SecurityCounts::new(listeners, controller, config.tls_files())
 }

@@ -3,19 +3,19 @@
 
 use crate::metadata::broker_settings;
 use crate::observe::audit::{self, CONTROLLER as COMPONENT};
+use crate::server::binding::BoundController;
 use crate::server::host_limits::CONTROLLER_THREAD;
 use crate::server::startup_checks::Owner;
-use config::listeners::Endpoint;
 use config::logging::{Level, event, limited, line};
 use config::{Config, ControllerConfig};
 use metadata::security::SecurityMetadata;
-use quorum::{Handle, Report, Settings};
-use runtime::socket::Listener;
+use quorum::{Handle, Report, ServedListener, Settings};
 use runtime::threads::{RunningThread, Threads};
 use runtime::{random, timer};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use transport::listener_security::ListenerSecurity;
 
 /// The interval at which the controller is checked for a failure.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -29,7 +29,7 @@ pub(crate) struct EmbeddedController {
 fn settings(
     config: &Config,
     here: &ControllerConfig,
-    at: Endpoint,
+    listeners: Vec<ServedListener>,
     new_cluster_id: String,
     owner: &Owner,
 ) -> Settings {
@@ -37,9 +37,7 @@ fn settings(
         node_id: config.node_id.0,
         is_broker: config.member.is_some(),
         dir: here.dir.clone(),
-        listener: here.listener.name.clone(),
-        host: at.host,
-        port: at.port,
+        listeners,
         // Existing topics must never join a cluster that does not know them.
         servers: if owner.brings { Vec::new() } else { here.servers.clone() },
         ids: here.ids.clone(),
@@ -53,14 +51,13 @@ fn settings(
         snapshot_after_bytes: here.snapshot_after_bytes,
         scrub_interval: config.scrub_interval,
         connections_max: here.connections_max,
-        listener_security: here.listener_security.clone(),
         to_controllers: Arc::clone(&here.to_controllers),
         authorizer: config.authorizer.clone(),
         initial_users: match owner.has_initial_users {
             true => SecurityMetadata::default(),
             false => config.initial_users.clone(),
         },
-        listener_users: here.listener_users.clone(),
+        needs_scram_users: needs_scram_users(config, here),
         deletes_topics: config.deletes_topics,
         configured: broker_settings::configured(config, |_, value, _| value, true, true),
         defaults: quorum::Defaults {
@@ -76,6 +73,14 @@ fn settings(
         }),
         report: log,
     }
+}
+
+/// Whether brokers could not replicate, or no client could authenticate, without SCRAM users. A node
+/// that is only a controller assumes that the brokers use its own mechanism.
+fn needs_scram_users(config: &Config, here: &ControllerConfig) -> bool {
+    let Some(member) = &config.member else { return here.to_controllers.scram_user().is_some() };
+    (!here.is_sole && member.to_brokers.scram_user().is_some())
+        || config.listener_security.iter().all(ListenerSecurity::enables_only_scram)
 }
 
 fn log(report: Report<'_>) {
@@ -103,23 +108,23 @@ fn log(report: Report<'_>) {
 }
 
 impl EmbeddedController {
-    /// Starts the controller thread, which advertises the endpoint `at`.
+    /// Starts the controller thread.
     ///
     /// # Errors
     /// The thread cannot be started.
     pub(crate) fn start(
         config: &Config,
-        listener: Listener,
-        at: Endpoint,
+        bound: Vec<BoundController>,
         new_cluster_id: String,
         owner: &Owner,
         threads: &mut Threads,
     ) -> Result<Self, String> {
         let here = config.controller.as_ref().expect("the node has the controller role");
-        let settings = settings(config, here, at, new_cluster_id, owner);
+        let (sockets, listeners) = bound.into_iter().unzip();
+        let settings = settings(config, here, listeners, new_cluster_id, owner);
         let handle = Arc::new(Handle::default());
         let its = Arc::clone(&handle);
-        let run = move || quorum::run(settings, listener, its);
+        let run = move || quorum::run(settings, sockets, its);
         let thread = threads.start(CONTROLLER_THREAD, run);
         let thread = thread.map_err(|error| error.to_string())?;
         Ok(Self { handle, thread })

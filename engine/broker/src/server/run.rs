@@ -24,7 +24,9 @@ use crate::quotas::meters::Meters;
 use crate::replication::checkpoint;
 use crate::scrub;
 use crate::server::acceptor::Acceptor;
-use crate::server::binding::{Bound, addresses_of, bind_all, bind_controller, served_at};
+use crate::server::binding::{
+    Bound, BoundController, addresses_of, bind_all, bind_controller, served_at,
+};
 use crate::server::cluster_conversion;
 use crate::server::cluster_id;
 use crate::server::controller_metrics::security_counts;
@@ -173,11 +175,10 @@ async fn serve_controller(
     stop: LocalFuture<'_, ()>,
     ready: Ready<'_>,
 ) -> Result<(), String> {
-    let (listener, at) = bind_controller(&config).await?.expect("the node has the controller role");
-    let address = listener.local_address().map_err(|error| error.to_string())?;
+    let bound = bind_controller(&config).await?;
+    let address = bound[0].0.local_address().map_err(|error| error.to_string())?;
     let id = config.cluster_id.clone().unwrap_or_else(embedded_controller::fresh_cluster_id);
-    let controller =
-        EmbeddedController::start(&config, listener, at, id, &Owner::default(), threads)?;
+    let controller = EmbeddedController::start(&config, bound, id, &Owner::default(), threads)?;
     info!(
         "The controller is listening.",
         node = config.node_id,
@@ -203,20 +204,20 @@ async fn serve_controller(
 /// configured ones may have moved.
 fn start_controller(
     config: &mut Config,
-    bound: Option<(Listener, Endpoint)>,
+    bound: Vec<BoundController>,
     own_cluster_id: &str,
     owner: &Owner,
     threads: &mut Threads,
 ) -> Result<Option<EmbeddedController>, String> {
-    let Some((listener, at)) = bound else { return Ok(None) };
+    let Some((_, first)) = bound.first() else { return Ok(None) };
+    let at = Endpoint { host: first.at.host.clone(), port: first.at.port };
     if let Some(member) = &mut config.member {
         let others = std::mem::take(&mut member.controllers);
         let others =
             others.split(',').filter(|other| !other.is_empty() && **other != at.to_string());
         member.controllers = others.chain([&*at.to_string()]).collect::<Vec<_>>().join(",");
     }
-    EmbeddedController::start(config, listener, at, own_cluster_id.to_owned(), owner, threads)
-        .map(Some)
+    EmbeddedController::start(config, bound, own_cluster_id.to_owned(), owner, threads).map(Some)
 }
 
 async fn serve_started(
