@@ -93,7 +93,7 @@ pub(crate) async fn by_broker(cluster: &mut Cluster) -> (Sizes, Vec<String>) {
 /// request is left out without a failure, because sizes need a permission on the whole cluster.
 pub(crate) async fn disks(cluster: &mut Cluster) -> (BTreeMap<i32, Disks>, Vec<String>) {
     let (mut found, mut failures) = (BTreeMap::new(), Vec::new());
-    let request = DescribeLogDirsRequest { topics: None, with_health: true };
+    let request = DescribeLogDirsRequest { topics: None, with_health: true, ..Default::default() };
     for (node, result) in cluster.request_all(&request).await {
         let what = format!("cannot read the sizes of broker {}", node.id);
         let response: DescribeLogDirsResponse = match result {

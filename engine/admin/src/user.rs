@@ -1,6 +1,8 @@
 //! The `weir user` command, which manages SCRAM credentials.
 
+use super::confirm::Confirmation;
 use super::failures::{format_error, join_failures};
+use super::node_access;
 use super::view::{Format, View, print_line};
 use auth::scram::Hash;
 use clap::{Subcommand, ValueEnum};
@@ -49,12 +51,16 @@ pub(crate) enum Verb {
         /// SCRAM iteration count; a higher count slows down password guessing
         #[arg(long, default_value_t = 8192, value_parser = clap::value_parser!(i32).range(4096..=16384))]
         iterations: i32,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// Delete a user's credentials; by default Weir also closes the user's connections, and
     /// Apache Kafka leaves them open
     Delete {
         /// User name
         name: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
 }
 
@@ -68,9 +74,11 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             view.show(format);
             Ok(())
         }
-        Verb::Set { name, password_file, mechanism, iterations } => {
+        Verb::Set { name, password_file, mechanism, iterations, confirmation } => {
             let password = password_of(&password_file)?;
             let hashes = mechanism.map_or(Hash::ALL.to_vec(), |one| vec![one.hash()]);
+            let risk = node_access::of_user(cluster, &name, &hashes, Some(&password)).await;
+            confirmation.ask(risk.as_slice(), password_file == "-")?;
             // A request may alter each user only once, so send one request per mechanism.
             for (done, hash) in hashes.iter().enumerate() {
                 let upsertion = salted(&name, &password, *hash, iterations);
@@ -80,13 +88,15 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             print_line(&format!("{name}: SCRAM credentials set"));
             Ok(())
         }
-        Verb::Delete { name } => {
+        Verb::Delete { name, confirmation } => {
             let mechanisms =
                 list_credentials(cluster).await?.into_iter().filter(|(user, ..)| *user == name);
             let mechanisms: Vec<Hash> = mechanisms.map(|(_, hash, _)| hash).collect();
             if mechanisms.is_empty() {
                 return Err(format!("{name}: the user does not exist"));
             }
+            let risk = node_access::of_user(cluster, &name, &mechanisms, None).await;
+            confirmation.ask(risk.as_slice(), false)?;
             for (done, hash) in mechanisms.iter().enumerate() {
                 let deletion = ScramDeletion { name: name.clone(), mechanism: hash.number() };
                 let altered = alter(cluster, vec![deletion], Vec::new()).await;

@@ -7,6 +7,7 @@ use crate::identity_provider::with_jvm_truststore;
 use crate::msk_iam::names_handler;
 use crate::sasl::Credentials;
 use crate::sasl_config::{CredentialSource, SaslConfig, jaas_entry};
+use auth::sasl_server::Mechanisms;
 use auth::scram::Hash;
 use http::HttpRequest;
 use http::proxy::Proxies;
@@ -165,6 +166,34 @@ impl Security {
         match &self.sasl()?.source {
             CredentialSource::Fixed(Credentials::Scram { hash, username, .. }) => {
                 Some((*hash, username.clone()))
+            }
+            _ => None,
+        }
+    }
+
+    /// The same TLS configuration with another SCRAM credential.
+    #[must_use]
+    pub fn with_scram(&self, hash: Hash, username: &str, password: &str) -> Self {
+        let (username, password) = (username.to_owned(), password.to_owned());
+        let user = Credentials::Scram { hash, username, password, is_delegation_token: false };
+        let source = CredentialSource::Fixed(user);
+        let sasl = SaslConfig { mechanism: hash.mechanism(), source, jaas: None };
+        Self { tls: self.tls.clone(), initial_sasl: Some(Arc::new(sasl)), ..Self::default() }
+    }
+
+    /// Why a listener with these mechanisms would reject the client, apart from its SCRAM
+    /// credential or token.
+    #[must_use]
+    pub fn rejection_by(&self, listener: &Mechanisms) -> Option<String> {
+        let sasl = self.sasl()?;
+        match &sasl.source {
+            _ if listener.served.iter().all(|one| one.name() != sasl.mechanism) => {
+                Some(format!("{} would not be enabled", sasl.mechanism))
+            }
+            CredentialSource::Fixed(Credentials::Plain { username, password })
+                if listener.passwords.get(username) != Some(password) =>
+            {
+                Some(format!("the user {username} would be missing or have another password"))
             }
             _ => None,
         }

@@ -20,6 +20,7 @@ mod files;
 mod force_recovery;
 mod log;
 mod node;
+mod node_probe;
 mod opening;
 mod peers;
 mod reports;

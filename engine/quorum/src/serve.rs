@@ -10,7 +10,7 @@ use crate::requests::{Incoming, decide, is_client_api};
 use crate::voter_changes;
 use crate::voter_registration;
 use crate::voters::key;
-use crate::{describe, disk, opening, peers};
+use crate::{describe, disk, node_probe, opening, peers};
 use auth::acl::{CLUSTER, Kind, Operation};
 use auth::{ANONYMOUS, Identity};
 use controller::requests::dispatch;
@@ -385,7 +385,8 @@ async fn handle_request(
         }
         ApiKey::EndQuorumEpoch => end_epoch(node, &read(body, version)?).encode(&mut out, version),
         ApiKey::DescribeCluster => {
-            describe_cluster(node, who, listener, &read(body, version)?).encode(&mut out, version);
+            let request = read(body, version)?;
+            describe_cluster(node, who, listener, &request).await.encode(&mut out, version);
         }
         ApiKey::DescribeConfigs => {
             crate::configs::describe(node, who, &read(body, version)?).encode(&mut out, version);
@@ -408,14 +409,31 @@ async fn handle_request(
 /// Serves DescribeCluster on the controller listener. Kafka requires the Alter permission on the
 /// cluster for it. ClusterAction also suffices here, because brokers find the active controller
 /// with this request.
-fn describe_cluster(
+async fn describe_cluster(
     node: &Node,
     who: &Identity,
     listener: &str,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    if is_node(node, who) || require(node, who, ApiKey::DescribeCluster, Operation::Alter) {
-        return describe::cluster(node, listener, request);
+    let mut response = DescribeClusterResponse::default();
+    let guard = node.settings.authorizer.as_ref().filter(|_| request.from_node);
+    if guard.is_some_and(|guard| !guard.super_users.contains(&who.principal)) {
+        (response.acl_principal, response.acl_host) = (who.principal.clone(), who.host.clone());
+        // Only the active controller has the ACLs, and only it serves brokers.
+        if node.leader().0 != node.settings.node_id {
+            return response;
+        }
+    }
+    if is_node(node, who)
+        || !request.from_node && require(node, who, ApiKey::DescribeCluster, Operation::Alter)
+    {
+        let (acl_principal, acl_host) = (response.acl_principal, response.acl_host);
+        let connections = match request.from_node {
+            true => node_probe::test_connections(node, request.probe_ms).await,
+            false => Vec::new(),
+        };
+        let described = describe::cluster(node, listener, request);
+        return DescribeClusterResponse { acl_principal, acl_host, connections, ..described };
     }
     let why =
         format!("{} is not authorized; if it is a node, add it to super.users", who.principal);

@@ -85,7 +85,7 @@ impl DeniedRequests {
 /// the same process adds the requests that it denied.
 #[derive(Debug, Default)]
 pub struct Refusals {
-    /// Failed TLS handshakes and SASL authentications on the controller listener.
+    /// Failed TLS handshakes and SASL authentications on each controller listener.
     pub failed_logins: [AtomicU64; CONTROLLER_LISTENERS_MAX],
     /// Denied requests.
     pub denied: DeniedRequests,

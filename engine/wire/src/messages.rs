@@ -482,6 +482,10 @@ message! {
         include_cluster_authorized_operations: bool = false, _,
         endpoint_type: i8 = 1, 1..,
         include_fenced_brokers: bool = false, 2..,
+        // Extensions of Weir. A node asks how it is authorized, and with a timeout also asks a
+        // controller to test its own connections.
+        from_node: bool = false, 0.. in 10_000,
+        probe_ms: i32 = 0, 0.. in 10_001,
     }
 }
 message! {
@@ -505,6 +509,27 @@ message! {
         controller_id: i32 = -1, _,
         brokers: Vec<DescribeClusterBroker> = Vec::new(), _,
         cluster_authorized_operations: i32 = i32::MIN, _,
+        // Only with `from_node`. The principal is empty unless its access depends on the ACLs.
+        acl_principal: String = String::new(), 0.. in 10_000,
+        acl_host: String = String::new(), 0.. in 10_001,
+        connections: Vec<NodeConnection> = Vec::new(), 0.. in 10_002,
+    }
+}
+message! {
+    /// The outcome of a new connection from one node of a cluster to another.
+    NodeConnection {
+        from_id: i32 = -1, _,
+        from_controller: bool = false, _,
+        to_id: i32 = -1, _,
+        to_controller: bool = false, _,
+        address: String = String::new(), _,
+        // Empty if the connection succeeded.
+        error: String = String::new(), _,
+        // Whether the peer responded, but TLS, SASL or authorization failed.
+        is_rejected: bool = false, _,
+        // How the peer's authorizer sees the connecting node, unless that is a super user.
+        acl_principal: String = String::new(), _,
+        acl_host: String = String::new(), _,
     }
 }
 

@@ -146,7 +146,8 @@ impl Move {
         address: &str,
         from: &Path,
     ) -> Result<(), String> {
-        let request = DescribeLogDirsRequest { topics: None, with_health: true };
+        let request =
+            DescribeLogDirsRequest { topics: None, with_health: true, ..Default::default() };
         let response: DescribeLogDirsResponse = cluster.request_at(address, &request).await?;
         let dir = self.find(&response.results, from)?;
         let (is_empty, from) = (replicas_in(dir, false).next().is_none(), from.display());

@@ -30,8 +30,13 @@ pub(crate) type Responses = BTreeMap<i32, Result<DescribeLogDirsResponse, String
 async fn describe(
     link: &mut Link,
     limit: Duration,
+    peer_test_age: Option<Duration>,
 ) -> Result<Result<DescribeLogDirsResponse, String>, String> {
-    let request = DescribeLogDirsRequest { topics: None, with_health: true };
+    let ms = |time: Duration| i32::try_from(time.as_millis()).unwrap_or(i32::MAX);
+    // The broker must respond within the limit even if one of its peers hangs.
+    let (probe_ms, probe_age_ms) = peer_test_age.map_or((0, 0), |age| (ms(limit * 2 / 3), ms(age)));
+    let request =
+        DescribeLogDirsRequest { topics: None, with_health: true, probe_ms, probe_age_ms };
     // A broker with a stalled disk or shard may still accept connections.
     let response: Option<DescribeLogDirsResponse> =
         within(limit, link.request_if_supported(&request)).await.ok_or("no response")??;
@@ -50,12 +55,13 @@ pub(super) async fn describe_on(
     cluster: &Cluster,
     links: &mut BTreeMap<String, Link>,
     limit: Duration,
+    peer_test_age: Option<Duration>,
 ) -> (Responses, BTreeMap<i32, String>) {
     let (open, found) = (RefCell::new(std::mem::take(links)), RefCell::new(Vec::new()));
     let send = async |Node { id, address }: &Node| {
         let known = open.borrow_mut().remove(address);
         let mut link = known.unwrap_or_else(|| Link::new(address, cluster.settings()));
-        let response = describe(&mut link, limit).await;
+        let response = describe(&mut link, limit, peer_test_age).await;
         found.borrow_mut().push((*id, link, response));
     };
     runtime::all(cluster.nodes().iter().map(&send).collect()).await;
@@ -68,8 +74,10 @@ pub(super) async fn describe_on(
     (responses, unreachable)
 }
 
-pub(super) async fn describe_all(cluster: &Cluster) -> Responses {
-    describe_on(cluster, &mut BTreeMap::new(), probe::limit(cluster.settings())).await.0
+/// With `tests_peers`, each broker also tests new connections to the other nodes.
+pub(crate) async fn describe_all(cluster: &Cluster, tests_peers: bool) -> Responses {
+    let (limit, age) = (probe::limit(cluster.settings()), tests_peers.then_some(Duration::ZERO));
+    describe_on(cluster, &mut BTreeMap::new(), limit, age).await.0
 }
 
 /// Corrects the metadata of partitions by the replicas that their brokers cannot serve. The metadata

@@ -67,7 +67,12 @@ impl Evidence {
         let link = link.unwrap_or_else(|| Link::new(&address, cluster.settings()));
         let (controller, (disks, unreachable)) = runtime::both(
             probe::controller(probes.controller.insert(link), probes.limit),
-            disk_checks::describe_on(cluster, &mut probes.brokers, probes.limit),
+            disk_checks::describe_on(
+                cluster,
+                &mut probes.brokers,
+                probes.limit,
+                probes.peer_test_age,
+            ),
         )
         .await;
         disk_checks::remove_offline_replicas(&disks, &mut partitions);

@@ -6,6 +6,7 @@ use super::check::{Check, Outcome};
 use super::disk_checks;
 use super::evidence::Evidence;
 use super::known::{out_of_sync_replicas, under_min_isr};
+use super::node_connections;
 use super::probe::{self, Controller, Probes};
 use super::reassignments::ongoing;
 use crate::failures::join_failures;
@@ -55,7 +56,8 @@ pub async fn check_health(cluster: &mut Cluster) -> Result<(), String> {
 /// The cluster's metadata is unavailable.
 pub async fn health_checks(cluster: &mut Cluster, limit: Duration) -> Result<Vec<Check>, String> {
     let metadata = cluster.metadata(None).await?;
-    Ok(Health::gather(cluster, metadata, &mut Probes::within(limit)).await?.checks())
+    let mut probes = Probes::within(limit).testing_peers(Duration::ZERO);
+    Ok(Health::gather(cluster, metadata, &mut probes).await?.checks())
 }
 
 fn verdict(checks: &[Check]) -> Result<(), String> {
@@ -118,6 +120,8 @@ impl Health {
         checks.extend(balance_checks::checks(&self.evidence).map(of_metadata));
         checks.push(disk_checks::space_check(disks));
         checks.extend(tiering_check(disks));
+        checks.extend(node_connections::check(disks));
+        checks.extend(node_connections::tls_check(disks));
         checks.extend(voter_check(controller));
         let hidden = Vec::from_iter(hidden.iter().map(|topic| topic.name.clone()));
         let remedy = "use a principal with the Describe permission on all topics";

@@ -12,6 +12,7 @@ mod free_space;
 pub(crate) mod health;
 mod hidden_topics;
 mod known;
+mod node_connections;
 mod plan_dirs;
 mod plan_file;
 pub(crate) mod probe;
@@ -263,7 +264,10 @@ async fn partitions(
         };
         all = evidence.partitions;
     } else if is_filtered {
-        disk_checks::remove_offline_replicas(&disk_checks::describe_all(cluster).await, &mut all);
+        disk_checks::remove_offline_replicas(
+            &disk_checks::describe_all(cluster, false).await,
+            &mut all,
+        );
     }
     if only.under_min_isr {
         let few = under_min_isr(cluster, &all).await?;

@@ -32,6 +32,8 @@ pub(crate) enum Controller {
 pub(crate) struct Probes {
     /// The time that the controller and each broker have to respond.
     pub(super) limit: Duration,
+    /// The greatest age of a broker's test of its connections to other nodes, or `None` for no test.
+    pub(super) peer_test_age: Option<Duration>,
     /// The connection to the broker that forwards DescribeQuorum.
     pub(super) controller: Option<Link>,
     /// The connection to each broker, by address.
@@ -40,12 +42,18 @@ pub(crate) struct Probes {
 
 impl Probes {
     pub(crate) fn within(limit: Duration) -> Self {
-        Self { limit, controller: None, brokers: BTreeMap::new() }
+        Self { limit, peer_test_age: None, controller: None, brokers: BTreeMap::new() }
+    }
+
+    /// Makes the brokers test new connections to the other nodes, unless a test that is younger than
+    /// `age` has succeeded.
+    pub(crate) fn testing_peers(self, age: Duration) -> Self {
+        Self { peer_test_age: Some(age), ..self }
     }
 }
 
 /// The time for one probe. It leaves most of the command's timeout for its other requests.
-pub(super) fn limit(settings: &Settings) -> Duration {
+pub(crate) fn limit(settings: &Settings) -> Duration {
     let third = |timeout: Duration| Duration::from_millis((timeout / 3).as_millis() as u64);
     settings.request_timeout.map_or(DEFAULT_LIMIT, third)
 }

@@ -1,12 +1,13 @@
 //! The `weir cluster restart-check` command, which checks that the ISRs and the controller quorum
-//! can tolerate the restart of a node.
+//! can tolerate the restart of a node, and that the nodes can connect to each other again.
 
 use super::evidence::{Evidence, Reasons};
 use super::known::{
     CURRENT_WITHIN_MS, describe_quorum, effective_min_isr, min_isr_by_topic, now_ms,
     out_of_sync_replicas, print_note, registered,
 };
-use super::reassignments;
+use super::probe::{self, Probes};
+use super::{node_connections, reassignments};
 use crate::failures::join_failures;
 use crate::offsets::Partition;
 use crate::view::{Format, View, print_line};
@@ -203,7 +204,10 @@ pub(super) async fn check(
                 vec![("controllers".to_owned(), "no controller describes the quorum".to_owned())]
             }
         };
-        let evidence = Evidence::gather(cluster).await?;
+        let probes = Probes::within(probe::limit(cluster.settings()));
+        let (metadata, mut probes) =
+            (cluster.metadata(None).await?, probes.testing_peers(Duration::ZERO));
+        let evidence = Evidence::complete(cluster, metadata, &mut probes).await?;
         evidence.check_permissions(|id| id == node)?;
         let (faults, mut all) = (evidence.faults(Some(node)), evidence.partitions);
         // Ignore shadow replicas, which are never in the ISR. If the controller cannot list them,
@@ -213,7 +217,10 @@ pub(super) async fn check(
         {
             all.entry(id).and_modify(|one| one.replica_nodes.retain(|id| !shadows.contains(id)));
         }
-        let reasons = [faults, partitions_at_risk(node, &all), of_controllers].concat();
+        let is_degraded = all.values().any(|one| out_of_sync_replicas(one).contains(&node));
+        let of_connections = node_connections::against_restart(&evidence.disks, node, is_degraded);
+        let reasons =
+            [of_connections, faults, partitions_at_risk(node, &all), of_controllers].concat();
         if reasons.is_empty() {
             warn_of_interruptions(cluster, node, &all).await?;
             if controllers.is_some_and(|quorum| is_required_for_majority(node, &quorum)) {

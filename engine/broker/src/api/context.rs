@@ -4,7 +4,7 @@
 
 use crate::api::authorizer::Authorizer;
 use crate::cluster::forward;
-use crate::cluster::peers;
+use crate::cluster::{node_probe, peers};
 use crate::coordinators::groups::{self, partition_for_group};
 use crate::coordinators::share_coordinator;
 use crate::coordinators::state_log::{self, StepContext, partition_for};
@@ -48,7 +48,8 @@ use std::time::Duration;
 use storage::TimestampOffset;
 use wire::api_key::{Api, ApiKey};
 use wire::messages::{
-    CreatableTopic, Message, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+    CreatableTopic, Message, NodeConnection, ShareGroupHeartbeatRequest,
+    ShareGroupHeartbeatResponse,
 };
 
 /// A handler's access to topic metadata and topic changes.
@@ -286,6 +287,15 @@ impl<'a> Partitions<'a> {
             Ok(())
         };
         self.0.call_owner(id, on_owner).await
+    }
+
+    /// The outcomes of new connections to the other nodes.
+    pub(crate) async fn node_connections(
+        self,
+        limit: Duration,
+        age_max: Duration,
+    ) -> Vec<NodeConnection> {
+        node_probe::connections(self.0, limit, age_max).await
     }
 
     /// The disk usage of the replicas among `wanted`, or of all replicas. If each shard is

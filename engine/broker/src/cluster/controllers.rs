@@ -4,6 +4,7 @@ use crate::shard::shard::Shard;
 use client::{ClientError, ErrorKind};
 use client::{Connection, Security, Settings, within};
 use model::{ErrorCode, LeaderEpoch};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -169,6 +170,14 @@ pub(crate) async fn find(shard: &Shard) -> Result<(String, String), ClientError>
         }
     }
     Err(last)
+}
+
+/// Each controller's id by its address, if the last known active controller lists them.
+pub(crate) async fn list(shard: &Shard) -> Option<BTreeMap<String, i32>> {
+    let active = shard.membership.controller.borrow().clone()?;
+    let (_, response) = describe(shard, &active).await.ok()?;
+    let all = response.brokers.iter();
+    Some(all.map(|one| (format!("{}:{}", one.host, one.port), one.broker_id)).collect())
 }
 
 /// Whether this broker belongs to the cluster with this ID, or to no cluster yet.

@@ -10,6 +10,7 @@ pub(crate) mod forward_configs;
 pub(crate) mod forwarded_errors;
 mod log_reports;
 pub(crate) mod member;
+pub(crate) mod node_probe;
 pub(crate) mod overridden;
 pub(crate) mod peers;
 pub(crate) mod producer_ids;

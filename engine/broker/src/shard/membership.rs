@@ -4,6 +4,7 @@ use crate::partitions::isr_proposal::IsrProposal;
 use client::Connection;
 use metadata::image::MetadataImage;
 use model::{BrokerId, Offset, TopicPartition};
+use runtime::clock::Nanos;
 use runtime::notify::Notify;
 use runtime::turns::Turns;
 use std::cell::{Cell, RefCell};
@@ -11,9 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use storage::directory::high_watermarks::HighWatermarks;
+use wire::messages::NodeConnection;
 
 /// The lowest and highest supported version, by API key.
 pub(crate) type VersionRanges = BTreeMap<i16, (i16, i16)>;
+
+/// The start and the outcomes of a test of new connections, if all of them succeeded.
+pub(crate) type TestedConnections = RefCell<Option<(Nanos, Vec<NodeConnection>)>>;
 
 /// The state that a shard's partitions share with its cluster and replication tasks, which wait on
 /// `changed`.
@@ -28,6 +33,8 @@ pub(crate) struct Membership {
     pub(crate) controllers: RefCell<Arc<Vec<String>>>,
     /// Idle connections to other brokers, each with the address that it was opened to.
     pub(crate) peers: RefCell<BTreeMap<BrokerId, Vec<(String, Connection)>>>,
+    /// The last tests of new connections to the other brokers, and to the controllers.
+    pub(crate) tested_connections: [TestedConnections; 2],
     /// The last metadata image according to which all partitions of this shard have become leaders
     /// or followers.
     pub(crate) applied: RefCell<Arc<MetadataImage>>,

@@ -110,6 +110,10 @@ message! {
         topics: Option<Vec<DescribableLogDirTopic>> = None, _,
         // An extension of Weir, which other brokers ignore.
         with_health: bool = false, 2.. in 10_000,
+        // With a timeout, the broker tests new connections to the other nodes. It may return the
+        // outcomes of an earlier test of at most the given age.
+        probe_ms: i32 = 0, 2.. in 10_001,
+        probe_age_ms: i32 = 0, 2.. in 10_002,
     }
 }
 message! {
@@ -172,6 +176,12 @@ message! {
         // Only with `with_health`: the topics of the whole cluster that the client may not describe.
         reports_hidden: bool = false, 2.. in 10_006,
         hidden: Vec<HiddenTopic> = Vec::new(), 2.. in 10_007,
+        // Only with `probe_ms`: the outcomes, and why the node keeps the earlier content of a TLS file.
+        connections: Vec<super::NodeConnection> = Vec::new(), 2.. in 10_008,
+        tls_failure: String = String::new(), 2.. in 10_009,
+        // Only with `with_health`: the SCRAM user with which this broker connects to other brokers.
+        scram_user: String = String::new(), 2.. in 10_010,
+        scram_mechanism: i8 = 0, 2.. in 10_011,
     }
 }
 message! {

@@ -19,6 +19,8 @@ use wire::messages::{DescribeLogDirsResult, MetadataPartition, MetadataResponse,
 /// The connections are renewed after about this time, because an open connection hides that a
 /// broker rejects new ones.
 const RENEW_AFTER: Duration = Duration::from_secs(30);
+/// Each test of the connections between nodes costs every broker a handshake with every other.
+const PEER_TEST_AGE: Duration = Duration::from_secs(10);
 
 pub(super) struct Sampler {
     bootstrap: String,
@@ -36,7 +38,7 @@ impl Sampler {
             bootstrap: bootstrap.to_owned(),
             settings: Settings { renew_after: Some(RENEW_AFTER), ..settings.clone() },
             cluster: None,
-            probes: Probes::within(settings.timeout()),
+            probes: Probes::within(settings.timeout()).testing_peers(PEER_TEST_AGE),
             advertised: Vec::new(),
         }
     }

@@ -5,6 +5,8 @@ use crate::api::context::Topics;
 use crate::network::request::Request;
 use crate::shard::advertised_brokers::AdvertisedBroker;
 use crate::shard::response::read;
+use auth::Identity;
+use auth::acl::Operation;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse};
@@ -36,7 +38,7 @@ pub(crate) async fn handle(
     let (node, image) = (topics.node(), topics.image());
     let brokers = node.advertised_brokers(request, &image);
     let brokers = brokers.filter(|advertised| body.include_fenced_brokers || !advertised.is_fenced);
-    let response = DescribeClusterResponse {
+    let mut response = DescribeClusterResponse {
         cluster_id: node.cluster_id().to_owned(),
         controller_id: node.id().0,
         brokers: brokers.map(broker).collect(),
@@ -46,5 +48,18 @@ pub(crate) async fn handle(
         ),
         ..Default::default()
     };
+    if let Some(sender) = request.principal.as_ref().filter(|_| body.from_node)
+        && let Some(guard) = &sender.guard
+        && !guard.super_users.contains(&sender.identity.principal)
+    {
+        let Identity { principal, host } = (*sender.identity).clone();
+        if !guard.allows_on_cluster(&image.secured.acls, &sender.identity, Operation::ClusterAction)
+        {
+            response.error_code = ErrorCode::ClusterAuthorizationFailed.code();
+            let why = format!("{principal} is neither in super.users nor allowed ClusterAction");
+            response.error_message = Some(why);
+        }
+        (response.acl_principal, response.acl_host) = (principal, host);
+    }
     Ok(response)
 }

@@ -10,6 +10,7 @@ use crate::shard::response::{ResponseSize, read};
 use metadata::image::MetadataImage;
 use model::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use wire::WireError;
 use wire::messages::{
     CorruptOffsets, DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
@@ -74,6 +75,12 @@ pub(crate) async fn handle(
         }
         response.reports_hidden = true;
     }
+    if let Some(limit) = client::probe_limit(body.probe_ms) {
+        let age_max = Duration::from_millis(body.probe_age_ms.max(0).unsigned_abs().into());
+        response.connections = held.node_connections(limit, age_max).await;
+        let mut all = held.node().config.tls_files().into_iter();
+        response.tls_failure = all.find_map(|(_, files)| files.failure()).unwrap_or_default();
+    }
     Ok(response)
 }
 
@@ -106,6 +113,10 @@ async fn add_health(
     image: &MetadataImage,
     response: &mut DescribeLogDirsResponse,
 ) {
+    let member = held.node().config.member.as_ref().filter(|_| image.brokers.len() > 1);
+    if let Some((hash, user)) = member.and_then(|member| member.to_brokers.scram_user()) {
+        (response.scram_mechanism, response.scram_user) = (hash.number(), user);
+    }
     response.has_store = held.node().tiers();
     response.tiering_pause = held.tiering_stalls().await;
     let scrubbed = held.node().scrub.state();

@@ -289,7 +289,8 @@ impl Run {
         self.clients(Bystanders::check_alarm);
         self.nodes.pass(1000);
         if looks_torn && self.nodes.all.len() == 1 {
-            let request = DescribeLogDirsRequest { topics: None, with_health: true };
+            let request =
+                DescribeLogDirsRequest { topics: None, with_health: true, ..Default::default() };
             let DescribeLogDirsResponse { tiering_pause: why, .. } = self
                 .nodes
                 .client(async move |leaders| leaders.any().request(&request, 4).await)

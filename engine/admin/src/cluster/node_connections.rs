@@ -1,0 +1,119 @@
+//! Judges the nodes' tests of new connections to each other.
+//!
+//! A node that is down is reported by other checks, so a failure to reach a node counts only while
+//! that node responds to something else.
+
+use super::check::{Check, Outcome};
+use super::disk_checks::{Responses, unchecked};
+use super::evidence::Reasons;
+use wire::messages::NodeConnection;
+
+const REMEDY: &str = "undo the last change of the nodes' user, ACLs, certificates or firewall, and \
+    restart no other node until then";
+
+fn all(responses: &Responses) -> impl Iterator<Item = &NodeConnection> {
+    responses.values().flatten().flat_map(|response| &response.connections)
+}
+
+fn failures(responses: &Responses) -> impl Iterator<Item = &NodeConnection> {
+    let is_up = |link: &NodeConnection| {
+        responses.get(&link.to_id).is_some_and(Result::is_ok)
+            || all(responses).any(|other| other.address == link.address && other.error.is_empty())
+    };
+    all(responses).filter(move |link| link.is_rejected || !link.error.is_empty() && is_up(link))
+}
+
+fn ends(link: &NodeConnection) -> String {
+    let role = |is_controller| if is_controller { "controller" } else { "broker" };
+    let to = if link.to_id < 0 { link.address.clone() } else { link.to_id.to_string() };
+    format!("{} {} to {} {to}", role(link.from_controller), link.from_id, role(link.to_controller))
+}
+
+/// The check of `weir cluster health`, or `None` if no broker tests connections, as with a
+/// standalone broker and Apache Kafka.
+pub(super) fn check(responses: &Responses) -> Option<Check> {
+    all(responses).next()?;
+    let failed = Vec::from_iter(failures(responses).map(ends));
+    let first = failures(responses).next().map_or("", |link| &link.error);
+    let succeeded = all(responses).filter(|link| link.error.is_empty()).count();
+    let check = Check::of(
+        "node-connections",
+        &failed,
+        format!("{succeeded} new connections succeeded"),
+        &format!("the first fails with: {first}; {REMEDY}"),
+    );
+    Some(check.unless_unknown(unchecked(responses)))
+}
+
+/// A warning for the brokers that run with the earlier content of a TLS file, if there are any.
+pub(super) fn tls_check(responses: &Responses) -> Option<Check> {
+    let failing = responses.iter().filter_map(|(id, response)| {
+        let why = &response.as_ref().ok()?.tls_failure;
+        (!why.is_empty()).then(|| (format!("broker {id}"), why.as_str()))
+    });
+    let (brokers, causes): (Vec<_>, Vec<_>) = failing.unzip();
+    Some(Check::of("tls-files", &brokers, String::new(), causes.first()?).at_most(Outcome::Warning))
+}
+
+/// The reasons against a restart of `node`, after which its peers and it need new connections.
+/// The node's own connections do not count if it `is_degraded`, because the restart may be their
+/// remedy and then takes no replica out of an ISR.
+pub(super) fn against_restart(responses: &Responses, node: i32, is_degraded: bool) -> Reasons {
+    let counts = |link: &&NodeConnection| {
+        let is_own = link.from_id == node || link.to_id == node;
+        !is_own || link.is_rejected && !is_degraded
+    };
+    let reason = |link: &NodeConnection| {
+        (ends(link), format!("a new connection fails: {}; {REMEDY}", link.error))
+    };
+    let mut reasons = Vec::from_iter(failures(responses).filter(counts).map(reason));
+    if let Some(Ok(own)) = responses.get(&node)
+        && !own.tls_failure.is_empty()
+    {
+        let why = format!("a restart would load a TLS file that it refuses: {}", own.tls_failure);
+        reasons.push((format!("broker {node}"), why));
+    }
+    reasons
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use wire::messages::DescribeLogDirsResponse;
+
+    /// Brokers 1 to 3 respond, and each tests the nodes 1 to 4. `fails` gives `is_rejected`.
+    fn responses(fails: impl Fn(i32, i32) -> Option<bool>) -> Responses {
+        let link = |from_id, to_id: i32| NodeConnection {
+            from_id,
+            to_id,
+            address: to_id.to_string(),
+            error: fails(from_id, to_id).map_or("", |_| "why").to_owned(),
+            is_rejected: fails(from_id, to_id) == Some(true),
+            ..Default::default()
+        };
+        let response = |id| {
+            let connections = (1..=4).filter(|to| *to != id).map(|to| link(id, to)).collect();
+            (id, Ok(DescribeLogDirsResponse { connections, ..Default::default() }))
+        };
+        (1..=3).map(response).collect()
+    }
+
+    #[test]
+    fn only_failures_of_running_nodes_count_and_a_degraded_node_may_restart() {
+        let judge = |fails: fn(i32, i32) -> Option<bool>| {
+            let all = responses(fails);
+            let is_refused = |node, degraded| !against_restart(&all, node, degraded).is_empty();
+            let restarts = [is_refused(1, false), is_refused(1, true), is_refused(3, false)];
+            (check(&all).unwrap().status(), restarts)
+        };
+        assert_eq!(judge(|_, _| None), ("ok", [false; 3]));
+        assert_eq!(judge(|_, to| (to == 4).then_some(false)), ("ok", [false; 3]), "4 is down");
+        assert_eq!(
+            judge(|from, to| (from == 2 && to == 4).then_some(false)),
+            ("failed", [true; 3])
+        );
+        assert_eq!(judge(|_, to| (to == 1).then_some(false)), ("failed", [false, false, true]));
+        assert_eq!(judge(|from, _| (from == 1).then_some(true)), ("failed", [true, false, true]));
+        assert_eq!(judge(|_, _| Some(true)), ("failed", [true; 3]));
+    }
+}

@@ -1,0 +1,78 @@
+//! Finds the changes of users and ACLs after which the nodes of a cluster would reject each other.
+//! Only Weir's brokers report how they authenticate and are authorized.
+
+use crate::cluster::disk_checks::describe_all;
+use auth::Identity;
+use auth::acl::{CLUSTER, Kind, Operation};
+use auth::acls::Acls;
+use auth::scram::Hash;
+use client::{Cluster, Connection, Settings, within};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time for trying a password, after which it counts as a new one.
+const PASSWORD_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The risk of giving these credentials of `user` a new password, or of deleting them.
+pub(crate) async fn of_user(
+    cluster: &mut Cluster,
+    user: &str,
+    hashes: &[Hash],
+    password: Option<&str>,
+) -> Option<String> {
+    let responses = describe_all(cluster, false).await;
+    let using = responses.iter().filter_map(|(id, response)| {
+        let response = response.as_ref().ok().filter(|one| one.scram_user == user)?;
+        Some((
+            id.to_string(),
+            Hash::of(response.scram_mechanism).filter(|one| hashes.contains(one))?,
+        ))
+    });
+    let (brokers, used): (Vec<String>, Vec<Hash>) = using.unzip();
+    let hash = *used.first()?;
+    let effect = match password {
+        Some(password) if is_current(cluster, hash, user, password).await => return None,
+        Some(_) => "unless this is the password in their sasl.jaas.config",
+        None => "without this user",
+    };
+    Some(format!(
+        "brokers {} authenticate to the other brokers as {user}; {effect}, their next \
+         connections fail, and the next restart or leader election stops replication; rotate to a \
+         second user instead, as \"Rotate the nodes' credentials\" in the manual describes",
+        brokers.join(",")
+    ))
+}
+
+async fn is_current(cluster: &mut Cluster, hash: Hash, user: &str, password: &str) -> bool {
+    let Ok(address) = cluster.any_address().await else { return false };
+    let security = Arc::new(cluster.settings().security.with_scram(hash, user, password));
+    let settings = Settings { security, ..cluster.settings().clone() };
+    within(PASSWORD_TIMEOUT, Connection::open(&address, &settings))
+        .await
+        .is_some_and(|one| one.is_ok())
+}
+
+/// The risks of replacing the ACLs `before` with `after`.
+pub(crate) async fn of_acls(cluster: &Cluster, before: &Acls, after: &Acls) -> Vec<String> {
+    let responses = describe_all(cluster, true).await;
+    let links = responses.values().flatten().flat_map(|response| &response.connections);
+    let mut rejected = BTreeSet::new();
+    for link in links.filter(|link| !link.acl_principal.is_empty()) {
+        let who = Identity { principal: link.acl_principal.clone(), host: link.acl_host.clone() };
+        let decide =
+            |acls: &Acls| acls.decide(&who, Operation::ClusterAction, Kind::Cluster, CLUSTER);
+        // The node is allowed now, so without an ACL the authorizer allows everyone.
+        if decide(after) != decide(before) && decide(after) != Some(true) {
+            rejected.insert(who.principal);
+        }
+    }
+    let risk = |principal| {
+        format!(
+            "the nodes connect to each other as {principal}, which would lose its ClusterAction \
+             permission, so that replication stops; first add it to super.users on every node, \
+             with a rolling restart"
+        )
+    };
+    rejected.into_iter().map(risk).collect()
+}
