@@ -145,7 +145,7 @@ settings! {
     "Security protocol (PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL) of each named listener, such \
      as INTERNAL:PLAINTEXT,EXTERNAL:SASL_SSL.";
     "inter.broker.listener.name" = "", Text("NAME"),
-    "Listener for traffic between brokers, which must have the same name on all brokers. If \
+    "Listener for traffic between brokers, which every broker must have. If \
      empty, the first listener is used.";
     "security.inter.broker.protocol" = "PLAINTEXT", Text("PROTOCOL"),
     "If set, brokers communicate through the first listener with this security protocol. This is \

@@ -486,6 +486,8 @@ message! {
         // controller to test its own connections.
         from_node: bool = false, 0.. in 10_000,
         probe_ms: i32 = 0, 0.. in 10_001,
+        // A client that may change the ACLs asks whether they apply to this principal.
+        principal: String = String::new(), 0.. in 10_002,
     }
 }
 message! {
@@ -513,6 +515,8 @@ message! {
         acl_principal: String = String::new(), 0.. in 10_000,
         acl_host: String = String::new(), 0.. in 10_001,
         connections: Vec<NodeConnection> = Vec::new(), 0.. in 10_002,
+        // Only with `principal`.
+        is_super_user: bool = false, 0.. in 10_003,
     }
 }
 message! {

@@ -90,6 +90,24 @@ impl Authorizer {
         self.looked_up.as_ref().is_some_and(|(requester, _)| requester.guard.is_some())
     }
 
+    /// Checks that the principal may fetch as a follower. Outside the inter-broker listener, where
+    /// brokers arrive only while they move to another listener, `super.users` or an ACL must name it.
+    pub(crate) fn follower(&self, is_inter_broker: bool) -> Result<(), ErrorCode> {
+        let is_named = |(requester, known): &(Arc<RequestPrincipal>, Arc<SecurityMetadata>)| {
+            let who = &requester.identity;
+            requester.guard.as_ref().is_some_and(|guard| {
+                let by_acl =
+                    known.acls.decide(who, Operation::ClusterAction, Kind::Cluster, CLUSTER);
+                guard.super_users.contains(&who.principal) || by_acl == Some(true)
+            })
+        };
+        self.cluster(Operation::ClusterAction)?;
+        match is_inter_broker || self.looked_up.as_ref().is_some_and(is_named) {
+            true => Ok(()),
+            false => Err(ErrorCode::ClusterAuthorizationFailed),
+        }
+    }
+
     fn may(&self, operation: Operation, kind: Kind, name: &str) -> bool {
         let Some((requester, known)) = &self.looked_up else { return true };
         let guard = requester.guard.as_ref();

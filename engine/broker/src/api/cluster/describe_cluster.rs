@@ -48,18 +48,26 @@ pub(crate) async fn handle(
         ),
         ..Default::default()
     };
-    if let Some(sender) = request.principal.as_ref().filter(|_| body.from_node)
-        && let Some(guard) = &sender.guard
-        && !guard.super_users.contains(&sender.identity.principal)
-    {
-        let Identity { principal, host } = (*sender.identity).clone();
-        if !guard.allows_on_cluster(&image.secured.acls, &sender.identity, Operation::ClusterAction)
-        {
-            response.error_code = ErrorCode::ClusterAuthorizationFailed.code();
-            let why = format!("{principal} is neither in super.users nor allowed ClusterAction");
-            response.error_message = Some(why);
-        }
+    let (authorizer, sender) = (topics.authorizer(request), request.principal.as_ref());
+    let guard = sender.and_then(|sender| sender.guard.as_ref());
+    let is_super = |principal| guard.is_some_and(|guard| guard.super_users.contains(principal));
+    response.is_super_user =
+        is_super(&body.principal) && authorizer.may_on_cluster(Operation::Alter);
+    if !body.from_node {
+        return Ok(response);
+    }
+    if let Some(one) = sender.filter(|one| guard.is_some() && !is_super(&one.identity.principal)) {
+        let Identity { principal, host } = (*one.identity).clone();
         (response.acl_principal, response.acl_host) = (principal, host);
+    }
+    if let Err(error) = authorizer.follower(node.is_inter_broker_listener(request.listener)) {
+        let why = match &*response.acl_principal {
+            "" => {
+                "the brokers differ in inter.broker.listener.name, which needs an authorizer".into()
+            }
+            principal => format!("{principal} is neither in super.users nor allowed ClusterAction"),
+        };
+        (response.error_code, response.error_message) = (error.code(), Some(why));
     }
     Ok(response)
 }

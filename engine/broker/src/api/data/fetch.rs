@@ -49,11 +49,11 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     let (version, received_at) = (request.version, clock::now());
     let has_lingered = linger(shard, request, &fetch, received_at).await;
     let session = if fetch.replica_id >= 0 {
-        let authorized =
-            Authorizer::of(request, || shard.image()).cluster(Operation::ClusterAction);
-        if !shard.node.is_inter_broker_listener(request.listener) || authorized.is_err() {
-            let why = "a client sent a fetch with a replica ID; followers must connect through \
-                 inter.broker.listener.name and need the ClusterAction permission";
+        let is_inter_broker = shard.node.is_inter_broker_listener(request.listener);
+        let authorized = Authorizer::of(request, || shard.image()).follower(is_inter_broker);
+        if authorized.is_err() || !shard.node.is_in_cluster() {
+            let why = "a client sent a fetch with a replica ID; followers need the ClusterAction \
+                 permission, and without an authorizer must use inter.broker.listener.name";
             return Ok(Outcome::Close(why.to_owned()));
         }
         request.quotas.iter().for_each(|quotas| quotas.on_replica_fetch());
