@@ -71,12 +71,17 @@ pub const CLUSTER: &str = "kafka-cluster";
 pub const ANY: &str = "*";
 
 /// The filter code that matches any value.
-const ANY_NUMBER: i8 = 1;
-const MATCH: i8 = 2;
-const LITERAL: i8 = 3;
-const PREFIXED: i8 = 4;
-const DENY: i8 = 2;
-const ALLOW: i8 = 3;
+pub const ANY_NUMBER: i8 = 1;
+/// The pattern type of a filter that matches every ACL that applies to a resource name.
+pub const MATCH: i8 = 2;
+/// The pattern type of a whole name, or of the wildcard.
+pub const LITERAL: i8 = 3;
+/// The pattern type of a prefix.
+pub const PREFIXED: i8 = 4;
+/// The permission type that overrides `ALLOW`.
+pub const DENY: i8 = 2;
+/// The permission type that grants access.
+pub const ALLOW: i8 = 3;
 
 /// An ACL binding: it allows or denies one operation on a resource pattern to a principal and host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -12,7 +12,7 @@ pub(super) async fn list(console: &Console, request: &Request) -> Result<Value, 
     request.allow_only(&[])?;
     let listed = async {
         let mut cluster = Cluster::open_first(&console.servers(), &console.settings).await?;
-        acl::list(&mut cluster, None, &Resources::default()).await
+        acl::list(&mut cluster, None, Resources::default()).await
     };
     let listed = listed.await;
     Ok(json!({

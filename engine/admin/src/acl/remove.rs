@@ -1,0 +1,146 @@
+//! `weir acl remove`.
+
+use super::access;
+use super::names;
+use super::selection::{self, Permission, Selection};
+use crate::confirm::Confirmation;
+use crate::failures::{format_error, join_failures, report};
+use crate::node_access;
+use crate::view::{Format, print_line, warn};
+use auth::acl::{ANY_NUMBER, Acl, Filter, Kind, Operation};
+use clap::Args;
+use client::Cluster;
+use wire::messages::{DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse};
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Removal {
+    #[command(flatten)]
+    selection: Selection,
+    /// List the matching ACLs and the warnings, and remove nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+pub(super) async fn run(
+    cluster: &mut Cluster,
+    removal: &Removal,
+    format: Format,
+) -> Result<(), String> {
+    let selection = &removal.selection;
+    if selection.principal.is_none() && selection.on.each().is_empty() {
+        return Err("specify a principal or a resource: --principal, --topic, --group, \
+             --transactional-id, --cluster"
+            .to_owned());
+    }
+    let filters = selection.filters();
+    // A principal may be allowed to remove ACLs and denied to list them.
+    let known = match selection::describe_all(cluster).await {
+        Err(why) if removal.dry_run => return Err(why),
+        described => described.unwrap_or_default(),
+    };
+    let (matched, kept): (Vec<Acl>, Vec<Acl>) =
+        known.iter().cloned().partition(|acl| filters.iter().any(|filter| filter.matches(acl)));
+    let risks = risks(cluster, selection, &matched, &kept).await;
+    if removal.dry_run {
+        names::view(&matched).show(format);
+        risks.iter().for_each(|risk| warn(risk));
+        let unmatched = filters.iter().filter(|one| !matched.iter().any(|acl| one.matches(acl)));
+        unmatched.for_each(|filter| warn_of_no_match(filter, &kept));
+        report(&format!("{} ACLs would be removed; nothing was changed", matched.len()));
+        return Ok(());
+    }
+    removal.confirmation.ask(&risks, false)?;
+    let removed = delete(cluster, &filters).await?;
+    for acl in removed.iter().filter(|acl| !acl.allows && !matched.contains(acl)) {
+        warn(&format!("removed {}, which may widen access", names::phrase(acl)));
+    }
+    let unmatched = filters.iter().filter(|one| !removed.iter().any(|acl| one.matches(acl)));
+    unmatched.for_each(|filter| warn_of_no_match(filter, &kept));
+    print_line(&format!("{} ACLs removed", removed.len()));
+    Ok(())
+}
+
+/// The ways in which the removal widens access or rejects the cluster's own nodes. It also warns of
+/// each other DENY that goes without being asked for.
+async fn risks(
+    cluster: &mut Cluster,
+    selection: &Selection,
+    matched: &[Acl],
+    kept: &[Acl],
+) -> Vec<String> {
+    let mut risks = Vec::new();
+    if matched.is_empty() {
+        return risks;
+    }
+    let (before, after) = (access::indexed(matched.iter().chain(kept)), access::indexed(kept));
+    let allows_if_no_acl = access::allows_if_no_acl(cluster).await;
+    for acl in matched {
+        match access::widening(acl, &before, &after, allows_if_no_acl) {
+            Some(risk) => risks.push(risk),
+            None if acl.allows || selection.permission == Some(Permission::Deny) => {}
+            None => warn(&format!(
+                "this also removes {}; to keep it, add --permission allow",
+                names::phrase(acl)
+            )),
+        }
+    }
+    if matched.iter().any(|acl| acl.kind == Kind::Cluster) {
+        risks.extend(node_access::of_acls(cluster, &before, &after).await);
+    }
+    risks
+}
+
+/// Also names an ACL that the operator may have meant, because it applies to the same requests.
+fn warn_of_no_match(filter: &Filter<'_>, kept: &[Acl]) {
+    let wider =
+        Filter { operation: ANY_NUMBER, principal: None, ..selection::applicable(filter.clone()) };
+    let is_similar = |acl: &&Acl| {
+        wider.matches(acl)
+            && filter.principal.is_none_or(|one| [one, "User:*"].contains(&&*acl.principal))
+            && [ANY_NUMBER, acl.operation.number()].contains(&filter.operation)
+                | (acl.operation == Operation::All)
+    };
+    let named = filter.name.zip(Kind::of(filter.kind));
+    let parts = [
+        filter.principal.map(str::to_owned),
+        named.map(|(name, kind)| format!("{} {name}", names::of_kind(kind))),
+        Operation::of(filter.operation)
+            .map(|one| format!("operation {}", names::of_operation(one))),
+    ];
+    let hint = kept.iter().find(is_similar).map_or_else(
+        || "see `weir acl list`".to_owned(),
+        |acl| {
+            format!("{} stays, because a filter matches only the same values", names::phrase(acl))
+        },
+    );
+    let parts = Vec::from_iter(parts.into_iter().flatten());
+    warn(&format!("no ACL matches the filter for {}; {hint}", parts.join(", ")));
+}
+
+async fn delete(cluster: &mut Cluster, filters: &[Filter<'_>]) -> Result<Vec<Acl>, String> {
+    let filter = |filter: &Filter<'_>| DeleteAclsFilter {
+        resource_type_filter: filter.kind,
+        pattern_type_filter: filter.pattern,
+        resource_name_filter: filter.name.map(str::to_owned),
+        principal_filter: filter.principal.map(str::to_owned),
+        host_filter: filter.host.map(str::to_owned),
+        operation: filter.operation,
+        permission_type: filter.permission,
+    };
+    let request = DeleteAclsRequest { filters: filters.iter().map(filter).collect() };
+    let response: DeleteAclsResponse = cluster.request_controller(&request).await?;
+    let of_filters = response.filter_results.iter().map(|one| (one.error_code, &one.error_message));
+    let matches = || response.filter_results.iter().flat_map(|one| &one.matching_acls);
+    let results = of_filters.chain(matches().map(|one| (one.error_code, &one.error_message)));
+    let failed = results.filter(|(code, _)| *code != 0);
+    join_failures(
+        failed.map(|(code, message)| format_error("ACLs", code, message.as_deref())).collect(),
+    )?;
+    let acls = matches().map(|one| {
+        let resource = (one.resource_type, one.pattern_type, &*one.resource_name);
+        Acl::stored(resource, &one.principal, &one.host, one.operation, one.permission_type)
+    });
+    acls.collect()
+}
