@@ -1,7 +1,9 @@
 //! The `weir config` command, and helpers with which other commands read and alter configs.
 
+use super::confirm::Confirmation;
 use super::failures::{format_error, join_failures};
 use super::flags::{DryRun, pair};
+use super::node_access;
 use super::units;
 use super::view::{Format, View, print_line, warn};
 use clap::{Subcommand, ValueEnum};
@@ -73,6 +75,8 @@ pub(crate) enum Verb {
         settings: Vec<(String, String)>,
         #[command(flatten)]
         dry_run: DryRun,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// Remove overrides, so that the defaults apply again
     Unset {
@@ -85,6 +89,8 @@ pub(crate) enum Verb {
         settings: Vec<String>,
         #[command(flatten)]
         dry_run: DryRun,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
 }
 
@@ -117,21 +123,23 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             view.show(format);
             Ok(())
         }
-        Verb::Set { kind, mut name, mut settings, dry_run } => {
+        Verb::Set { kind, mut name, mut settings, dry_run, confirmation } => {
             if kind == Kind::Cluster {
                 settings.insert(0, pair(&std::mem::take(&mut name))?);
             }
             let change = |(name, value): &(String, String)| {
                 units::setting_value(name, value).map(|value| set(name, &value))
             };
-            let changes = settings.iter().map(change).collect::<Result<_, _>>()?;
+            let changes: Vec<_> = settings.iter().map(change).collect::<Result<_, _>>()?;
+            confirm_listener_change(cluster, kind, &name, &changes, dry_run, confirmation).await?;
             alter_and_print(cluster, kind, &name, changes, dry_run.dry_run).await
         }
-        Verb::Unset { kind, mut name, mut settings, dry_run } => {
+        Verb::Unset { kind, mut name, mut settings, dry_run, confirmation } => {
             if kind == Kind::Cluster {
                 settings.insert(0, std::mem::take(&mut name));
             }
-            let changes = settings.iter().map(|name| unset(name)).collect();
+            let changes: Vec<_> = settings.iter().map(|name| unset(name)).collect();
+            confirm_listener_change(cluster, kind, &name, &changes, dry_run, confirmation).await?;
             alter_and_print(cluster, kind, &name, changes, dry_run.dry_run).await
         }
     }
@@ -155,6 +163,20 @@ pub(crate) fn set(name: &str, value: &str) -> IncrementalConfig {
 /// Builds an operation that deletes a config override.
 pub(crate) fn unset(name: &str) -> IncrementalConfig {
     IncrementalConfig { name: name.to_owned(), config_operation: DELETE, value: None }
+}
+
+/// Warns of a change after which a broker and the others would reject each other.
+async fn confirm_listener_change(
+    cluster: &mut Cluster,
+    kind: Kind,
+    name: &str,
+    changes: &[IncrementalConfig],
+    dry_run: DryRun,
+    confirmation: Confirmation,
+) -> Result<(), String> {
+    let Some(address) = broker_address(cluster, kind, name) else { return Ok(()) };
+    let risk = node_access::of_settings(cluster, &address, name, changes).await?;
+    Confirmation { yes: confirmation.yes || dry_run.dry_run }.ask(risk.as_slice(), false)
 }
 
 async fn alter_and_print(

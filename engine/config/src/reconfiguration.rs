@@ -44,7 +44,8 @@ impl Config {
     }
 
     /// Checks that this broker can apply `changed`, given all its dynamic settings after the change.
-    /// This reads keystores and truststores, so it may block.
+    /// Returns a warning if the other brokers would then be rejected. This reads keystores and
+    /// truststores, so it may block.
     ///
     /// # Errors
     /// A setting names an unknown directory or listener, or the listener could not start with it.
@@ -52,8 +53,8 @@ impl Config {
         &self,
         changed: &[String],
         all: &BTreeMap<String, String>,
-    ) -> Result<(), String> {
-        let mut listeners = BTreeMap::new();
+    ) -> Result<Option<String>, String> {
+        let (mut listeners, mut warning) = (BTreeMap::new(), None);
         for name in changed {
             if let Some(list) = all.get(name).filter(|_| name == CORDONED_DIRS) {
                 self.cordoned_dirs(list)?;
@@ -74,8 +75,26 @@ impl Config {
             let checked = check_plain_users(&overrides)
                 .and_then(|()| self.listener_security[index].check_overrides(&overrides));
             checked.map_err(|why| format!("listener {listener}: {why}"))?;
+            warning = warning.or_else(|| self.rejection_of_brokers(index, &overrides));
         }
-        Ok(())
+        Ok(warning)
+    }
+
+    fn rejection_of_brokers(
+        &self,
+        listener: usize,
+        overrides: &BTreeMap<String, String>,
+    ) -> Option<String> {
+        let (setting, security) = (&self.listeners[listener], &self.listener_security[listener]);
+        let member = self.member.as_ref().filter(|member| member.listener == setting.name)?;
+        let by_sasl = |mechanisms: &_| member.to_brokers.rejection_by(mechanisms);
+        let why =
+            security.rejection_of_overrides(overrides, &setting.advertised_host(), by_sasl)?;
+        Some(format!(
+            "new connections between this broker and the others on the listener {} would fail: \
+             {why}; first make every broker accept both the old and the new CA or credential",
+            setting.name
+        ))
     }
 }
 

@@ -3,6 +3,8 @@
 use crate::AdmissionError;
 use crate::authenticator::{Login, LoginLimits};
 use crate::names::{NameRules, owner_of};
+use crate::node_tls;
+use crate::rehearsal::check_host_name;
 use crate::reload::Reloadable;
 use crate::tls::{Loaded, listener_tls};
 use crate::token_validator::TokenValidator;
@@ -107,6 +109,47 @@ impl ListenerSecurity {
             true => Err("OAUTHBEARER can be enabled only at a start".to_owned()),
             false => Ok(()),
         }
+    }
+
+    /// Whether the listener requests certificates from its clients.
+    #[must_use]
+    pub fn verifies_clients(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.current().stores.truststore.is_some())
+    }
+
+    /// Why a peer that connects to `host` would reject the certificate in the keystore. A node
+    /// shares the listener's truststore, whereas a client is assumed to trust the certificate.
+    #[must_use]
+    pub fn rejection_by_peers(&self, host: &str, is_node: bool) -> Option<String> {
+        let tls = self.tls.as_ref()?;
+        match is_node {
+            true => {
+                node_tls::connect(&tls.settings(), tls.current().stores.identities.as_ref(), host)
+            }
+            false => check_host_name(&tls.settings(), host),
+        }
+        .err()
+    }
+
+    /// Why these dynamic settings would stop the connections between nodes that work now. `by_sasl`
+    /// returns why the given mechanisms reject the nodes.
+    #[must_use]
+    pub fn rejection_of_overrides(
+        &self,
+        overrides: &BTreeMap<String, String>,
+        host: &str,
+        by_sasl: impl Fn(&Mechanisms) -> Option<String>,
+    ) -> Option<String> {
+        let (of_tls, of_sasl) = split_overrides(overrides);
+        let tls = self.tls.as_ref().filter(|_| self.rejection_by_peers(host, true).is_none());
+        let sasl = self.sasl.as_ref().filter(|sasl| by_sasl(&sasl.current()).is_none());
+        let by_tls = tls.and_then(|tls| {
+            // The other nodes still have certificates like the present one.
+            let (settings, present) = (tls.with_overrides(&of_tls), tls.current());
+            let connect = |keystore| node_tls::connect(&settings, keystore, host).err();
+            connect(None).or_else(|| connect(present.stores.identities.as_ref()))
+        });
+        by_tls.or_else(|| by_sasl(&*sasl?.try_overrides(&of_sasl).ok()?))
     }
 
     /// Applies these dynamic settings to new connections, in place of any earlier ones.

@@ -4,12 +4,13 @@
 //! The lock protects only the exchange of a pointer, and no thread holds it while it reads a file.
 #![allow(clippy::disallowed_types)]
 
+use crate::node_tls::NODE_HOST;
 use crate::ssl_settings::LOCATIONS;
 use runtime::clock::{self, Nanos};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 /// `Reloadable::now` checks the TLS files for changes at most once in this interval. Files that
@@ -46,6 +47,8 @@ pub(crate) struct Reloadable<T> {
     state: Mutex<State<T>>,
     /// The number of times that the value was rebuilt from changed files.
     version: AtomicU64,
+    /// The host by which other nodes know the owner of the keystore, if they verify it.
+    pub(crate) node_host: OnceLock<String>,
 }
 
 struct State<T> {
@@ -95,18 +98,22 @@ impl<T> Reloadable<T> {
             failure: None,
             looked_at: clock::now(),
         };
-        Ok(Self { properties: properties.clone(), make, state: state.into(), version: 0.into() })
+        let (properties, node_host) = (properties.clone(), OnceLock::new());
+        Ok(Self { properties, make, state: state.into(), version: 0.into(), node_host })
     }
 
     fn state(&self) -> MutexGuard<'_, State<T>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn settings(&self) -> Arc<BTreeMap<String, String>> {
+    pub(crate) fn settings(&self) -> Arc<BTreeMap<String, String>> {
         Arc::clone(&self.state().settings)
     }
 
-    fn with_overrides(&self, overrides: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    pub(crate) fn with_overrides(
+        &self,
+        overrides: &BTreeMap<String, String>,
+    ) -> BTreeMap<String, String> {
         self.properties.clone().into_iter().chain(overrides.clone()).collect()
     }
 
@@ -214,7 +221,11 @@ impl<T> Reloadable<T> {
         let settings = self.settings();
         let stamp = stamp_of(&settings);
         let (previous, mut problems) = (self.current(), Problems::default());
-        let created = self.build(&settings, Some(&previous), &mut problems);
+        // A keystore that a dynamic setting names was checked when it was set.
+        let host = self.node_host.get().filter(|_| !self.state().is_outdated);
+        let mut checked = (*settings).clone();
+        checked.extend(host.map(|host| (NODE_HOST.to_owned(), host.clone())));
+        let created = self.build(&checked, Some(&previous), &mut problems);
         let mut state = self.state();
         if !Arc::ptr_eq(&settings, &state.settings) {
             // The overrides changed during the read, so the next call builds the value.

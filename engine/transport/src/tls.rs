@@ -3,6 +3,7 @@
 use crate::cipher_suites;
 use crate::identity::Identities;
 use crate::names::owner_of;
+use crate::node_tls::check_renewal;
 use crate::reload::Problems;
 use crate::ssl_settings::{Properties, get};
 use crate::trust::truststore::Truststore;
@@ -37,24 +38,50 @@ pub(crate) struct Stores {
 }
 
 impl Stores {
-    /// Loads each file by itself, so that an unusable one does not hold back the others.
+    /// Loads each file by itself, so that an unusable one does not hold back the others. A given
+    /// `keystore` replaces that of the settings.
     fn load(
         properties: &Properties,
+        keystore: Option<&Arc<Identities>>,
         peer: Option<Role>,
         algorithms: WebPkiSupportedAlgorithms,
         (previous, problems): (Option<&Self>, &mut Problems),
     ) -> Result<Self, String> {
-        let read = Identities::load(properties).map(|found| found.map(Arc::new));
+        let read = keystore.map_or_else(
+            || Self::read_keystore(properties, previous),
+            |given| Ok(Some(Arc::clone(given))),
+        );
         let identities = problems.or_previous(read, || Some(previous?.identities.clone()))?;
         let own = identities.as_ref().map_or(&[][..], |all| &all.entries);
         let kept = (previous.and_then(|stores| stores.truststore.as_deref()), problems);
         let truststore = peer.map(|role| Truststore::load(properties, role, own, algorithms, kept));
         Ok(Self { identities, truststore: truststore.transpose()?.map(Arc::new) })
     }
+
+    fn read_keystore(
+        properties: &Properties,
+        previous: Option<&Self>,
+    ) -> Result<Option<Arc<Identities>>, String> {
+        let new = Identities::load(properties)?.map(Arc::new);
+        if let Some((old, new)) = previous.and_then(|one| one.identities.as_ref()).zip(new.as_ref())
+        {
+            check_renewal(properties, old, new)?;
+        }
+        Ok(new)
+    }
 }
 
 pub(crate) fn client_tls(
     properties: &Properties,
+    previous: Option<&Loaded<ClientConfig>>,
+    problems: &mut Problems,
+) -> Result<Arc<Loaded<ClientConfig>>, String> {
+    client_tls_with(properties, None, previous, problems)
+}
+
+pub(crate) fn client_tls_with(
+    properties: &Properties,
+    keystore: Option<&Arc<Identities>>,
     previous: Option<&Loaded<ClientConfig>>,
     problems: &mut Problems,
 ) -> Result<Arc<Loaded<ClientConfig>>, String> {
@@ -66,8 +93,13 @@ pub(crate) fn client_tls(
     let algorithms = provider.signature_verification_algorithms;
     let verifies_host_name = verifies_host_name(properties)?;
     let kept = (previous.map(|loaded| &loaded.stores), problems);
-    let stores =
-        Stores::load(properties, verifies_chain.then_some(Role::Server), algorithms, kept)?;
+    let stores = Stores::load(
+        properties,
+        keystore,
+        verifies_chain.then_some(Role::Server),
+        algorithms,
+        kept,
+    )?;
     let verifier =
         ServerVerifier { verifies_host_name, truststore: stores.truststore.clone(), algorithms };
     let builder = ClientConfig::builder_with_provider(Arc::new(provider))
@@ -95,6 +127,15 @@ pub(crate) fn listener_tls(
     previous: Option<&Loaded<ServerConfig>>,
     problems: &mut Problems,
 ) -> Result<Arc<Loaded<ServerConfig>>, String> {
+    listener_tls_with(properties, None, previous, problems)
+}
+
+pub(crate) fn listener_tls_with(
+    properties: &Properties,
+    keystore: Option<&Arc<Identities>>,
+    previous: Option<&Loaded<ServerConfig>>,
+    problems: &mut Problems,
+) -> Result<Arc<Loaded<ServerConfig>>, String> {
     check_store_types(properties)?;
     verifies_host_name(properties)?;
     let (provider, versions) = cipher_suites::enabled(properties, Side::Server)?;
@@ -102,7 +143,7 @@ pub(crate) fn listener_tls(
     let peer = mode.is_some_and(|mode| mode != "none").then_some(Role::Client);
     let kept = (previous.map(|loaded| &loaded.stores), problems);
     let algorithms = provider.signature_verification_algorithms;
-    let mut stores = Stores::load(properties, peer, algorithms, kept)?;
+    let mut stores = Stores::load(properties, keystore, peer, algorithms, kept)?;
     let identities = stores.identities.clone().ok_or(
         "a TLS listener needs a certificate and its private key; set ssl.keystore.location, or \
          ssl.keystore.key and ssl.keystore.certificate.chain",
@@ -182,7 +223,7 @@ fn check_store_types(properties: &Properties) -> Result<(), String> {
 
 /// Whether `ssl.endpoint.identification.algorithm` enables host name verification. For this setting
 /// alone, an empty value differs from no value: it turns the verification off.
-fn verifies_host_name(properties: &Properties) -> Result<bool, String> {
+pub(crate) fn verifies_host_name(properties: &Properties) -> Result<bool, String> {
     let name = "ssl.endpoint.identification.algorithm";
     match properties.get(name).map(|value| value.trim().to_ascii_lowercase()).as_deref() {
         None | Some("https") => Ok(true),

@@ -32,6 +32,7 @@ pub(crate) trait Files: Send + Sync {
     fn failure(&self) -> Option<String>;
     fn version(&self) -> u64;
     fn truststore(&self) -> Option<Arc<Truststore>>;
+    fn set_node_host(&self, host: &str);
 }
 
 impl<C: Send + Sync> Files for Reloadable<Loaded<C>> {
@@ -58,6 +59,10 @@ impl<C: Send + Sync> Files for Reloadable<Loaded<C>> {
     fn truststore(&self) -> Option<Arc<Truststore>> {
         self.current().stores.truststore.clone()
     }
+
+    fn set_node_host(&self, host: &str) {
+        let _ = self.node_host.set(host.to_owned());
+    }
 }
 
 /// The TLS files of one listener or client. Clones share them.
@@ -79,10 +84,16 @@ impl TlsFiles {
         self.0.reload()
     }
 
-    /// Whether the last reload found an unusable file.
+    /// Makes reloads keep the previous keystore if other nodes, which know this one as `host`, would
+    /// reject the new one.
+    pub fn guard_keystore(&self, host: &str) {
+        self.0.set_node_host(host);
+    }
+
+    /// Why the last reload could not use a file.
     #[must_use]
-    pub fn has_unusable_file(&self) -> bool {
-        self.0.failure().is_some()
+    pub fn failure(&self) -> Option<String> {
+        self.0.failure()
     }
 
     /// A number that rises when changed files are read.

@@ -99,7 +99,7 @@ impl SecurityCounts {
         });
         put_by_listener(out, "weir_certificate_expiry_seconds", of_certificates);
         let unusable =
-            self.tls_files.iter().map(|(name, files)| (name, u8::from(files.has_unusable_file())));
+            self.tls_files.iter().map(|(name, files)| (name, u8::from(files.failure().is_some())));
         put_by_listener(out, "weir_tls_file_unusable", unusable);
         let of_oauth: [(&str, fn(&TokenValidator) -> u64); 3] = [
             ("weir_oauth_keys", |validator| validator.keys().ids().len() as u64),

@@ -7,6 +7,7 @@ use runtime::clock::{self, Nanos};
 use runtime::process::{Signal, StopSignals};
 use runtime::{race, timer};
 use std::time::Duration;
+use transport::listener_security::ListenerSecurity;
 use transport::{CrlStatus, TlsFiles};
 
 /// The time within which a node notices a changed file or an expired CRL.
@@ -33,14 +34,19 @@ struct Logged {
     /// The version of the files at the last warning, and the time of its repetition.
     failure: Option<(u64, Nanos)>,
     crls: CrlStatus,
+    /// The version of the files at the last check.
+    version: u64,
 }
 
 impl Logged {
-    async fn check(&mut self, name: &str, files: &TlsFiles) {
+    /// Returns whether the files have changed since the last check.
+    async fn check(&mut self, name: &str, files: &TlsFiles) -> bool {
         let (result, now) = (reload_aside(files).await, clock::now());
         self.failure.take_if(|(version, due)| *version != files.version() || now >= *due);
+        // A handshake or a health check may have reloaded the files.
+        let is_new = std::mem::replace(&mut self.version, files.version()) != self.version;
         match result {
-            Ok(true) => info!("Reloaded the changed TLS files.", used_by = name),
+            Ok(_) if is_new => info!("Reloaded the changed TLS files.", used_by = name),
             Err(why) if self.failure.is_none() => {
                 log_failure(name, &why);
                 self.failure = Some((files.version(), now + REMINDER_INTERVAL));
@@ -62,18 +68,62 @@ impl Logged {
             _ => {}
         }
         self.crls = crls;
+        is_new
     }
 }
 
-/// Everything of a node that is built from TLS files, each with its name in the log.
-pub(super) struct TlsUsers(Vec<(String, TlsFiles)>);
+/// A TLS listener, as its peers see it.
+#[derive(Clone)]
+struct Advertised {
+    name: String,
+    host: String,
+    security: ListenerSecurity,
+    is_between_nodes: bool,
+}
+
+impl Advertised {
+    /// Why the peers would reject the listener's present files.
+    async fn rejection(&self) -> Option<String> {
+        let Self { host, security, is_between_nodes, .. } = self.clone();
+        let check = move || security.rejection_by_peers(&host, is_between_nodes);
+        on_thread("weir-reload", READ_TIMEOUT, check).await.ok()??
+    }
+}
+
+/// Lists the TLS listeners, and guards the keystores that other nodes verify.
+fn guard_keystores(config: &Config) -> Vec<Advertised> {
+    let (member, controller) = (config.member.as_ref(), config.controller.as_ref());
+    let has_peers = controller.is_none_or(|here| !here.is_sole);
+    let mut listeners = Vec::new();
+    for (setting, security) in config.served_listeners() {
+        let Some(files) = security.tls_files() else { continue };
+        let (name, host) = (setting.name.clone(), setting.advertised_host());
+        let mut clients = Vec::new();
+        if let Some(here) = controller.filter(|here| here.listener.name == name) {
+            clients.push(&here.to_controllers);
+            clients.extend(member.map(|member| &member.to_controllers));
+        }
+        let replicates = member.filter(|member| has_peers && member.listener == name);
+        clients.extend(replicates.map(|member| &member.to_brokers));
+        let is_between_nodes = !clients.is_empty();
+        let presenting = clients.iter().filter(|_| security.verifies_clients());
+        let guarded = presenting.filter_map(|client| client.tls_files());
+        guarded.chain(is_between_nodes.then_some(files)).for_each(|one| one.guard_keystore(&host));
+        listeners.push(Advertised { name, host, security: security.clone(), is_between_nodes });
+    }
+    listeners
+}
+
+/// Everything of a node that is built from TLS files, each with its name in the log, and the
+/// listeners among them.
+pub(super) struct TlsUsers(Vec<(String, TlsFiles)>, Vec<Advertised>);
 
 impl TlsUsers {
     pub(super) fn of(config: &Config) -> Self {
         transport::report_warnings_to(|why| {
             warning!("A client cannot reload a file.", error = why)
         });
-        Self(config.tls_files())
+        Self(config.tls_files(), guard_keystores(config))
     }
 
     /// Periodically reloads the TLS files that have changed, and checks the CRLs.
@@ -82,9 +132,24 @@ impl TlsUsers {
             return std::future::pending().await;
         }
         let mut logged = vec![Logged::default(); self.0.len()];
+        let mut rejections = Vec::new();
+        for listener in &self.1 {
+            rejections.push(listener.rejection().await);
+        }
         loop {
             for ((name, files), logged) in self.0.iter().zip(&mut logged) {
-                logged.check(name, files).await;
+                let is_new = logged.check(name, files).await;
+                let mut listeners = self.1.iter().zip(&mut rejections);
+                if let Some((one, before)) = listeners.find(|(one, _)| is_new && one.name == *name)
+                    && std::mem::replace(before, one.rejection().await).is_none()
+                    && let Some(why) = before
+                {
+                    warning!(
+                        "Peers may reject new connections with the reloaded TLS files.",
+                        listener = name,
+                        error = why
+                    );
+                }
             }
             timer::sleep(CHECK_INTERVAL).await;
         }

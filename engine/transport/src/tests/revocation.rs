@@ -138,11 +138,11 @@ fn unusable_file_keeps_its_previous_content_while_the_others_reload() {
         for _ in 0..2 {
             let why = tls.files().reload().unwrap_err();
             assert_eq!(names.map(|name| !why.contains(&files.path(name))), is_usable, "{why}");
-            assert_eq!((applied(), tls.files().has_unusable_file()), (is_usable, true));
+            assert_eq!((applied(), tls.files().failure().is_some()), (is_usable, true));
         }
         names.iter().zip(&after).for_each(|(name, text)| replace(&files, name, text));
         assert_eq!(tls.files().reload(), Ok(true));
-        assert_eq!((applied(), tls.files().has_unusable_file()), ([true; 3], false));
+        assert_eq!((applied(), tls.files().failure().is_some()), ([true; 3], false));
     }
 }
 

@@ -1,9 +1,9 @@
 //! Host name verification, with Java's fallback to the common name (CN).
 
-use super::certificate::{DNS, IP_ADDRESS};
+use super::certificate::{Certificate, DNS, IP_ADDRESS};
 use super::distinguished_name::COMMON_NAME;
 use super::name_constraints::is_dns_name;
-use super::rejection::{REISSUE, rejected};
+use super::rejection::{REISSUE, Rejection, rejected};
 use super::truststore::Verified;
 use super::wildcard::matches_host;
 use rustls::pki_types::ServerName;
@@ -46,6 +46,12 @@ pub(super) fn verify(
          names, or reissue it: {REISSUE} copy -extfile <(echo subjectAltName={kind}:{text})",
         names.join(", ").escape_debug()
     )))
+}
+
+/// Checks that a certificate names the host, for a peer that trusts it.
+pub(crate) fn verify_trusted(der: &[u8], host: &ServerName<'_>) -> Result<(), rustls::Error> {
+    let leaf = Certificate::parse(der).ok_or(Rejection::Malformed)?;
+    verify(&Verified { leaf, has_name_constraints: false, path: Vec::new() }, host, false)
 }
 
 fn address_of(bytes: &[u8]) -> Option<IpAddr> {

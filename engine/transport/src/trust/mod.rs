@@ -7,7 +7,7 @@ pub(crate) mod certificate;
 pub(crate) mod crl;
 pub(crate) mod der;
 pub(crate) mod distinguished_name;
-mod host_name;
+pub(crate) mod host_name;
 mod name_constraints;
 pub(crate) mod path;
 mod policies;
