@@ -30,9 +30,9 @@ def produce(servers, topic, records, **settings):
     return [error for error in errors if error]
 
 
-def read(servers, topic):
+def read(servers, topic, **settings):
     """Every committed record as (partition, key, value), in partition order."""
-    consumer = Consumer(client(servers, group_id="reader", enable_partition_eof=True))
+    consumer = Consumer(client(servers, **{"group_id": "reader"} | settings, enable_partition_eof=True))
     consumer.assign([TopicPartition(topic, partition, 0) for partition in range(3)])
     records, ended = [], set()
 

@@ -10,6 +10,7 @@ from dataset import Dataset, produce, settings_of
 from manual import follow, follow_in_shell, start_three
 from nodes import Node, free_port, until
 from runner import main
+from security_changes import change_security
 
 INTERNAL = ["__consumer_offsets", "__transaction_state"]
 
@@ -263,6 +264,7 @@ def promote_a_shadow(site):
 
 
 SCENARIOS = [
+    change_security,
     lost_majority,
     a_full_disk_hands_over,
     tls_and_scram,

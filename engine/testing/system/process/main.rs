@@ -43,6 +43,7 @@ mod lost_objects;
 mod memory_limit;
 mod metrics;
 mod monitoring;
+mod node_credentials;
 mod oauth;
 mod oauth_cluster;
 mod oauth_provider;
