@@ -53,6 +53,10 @@ impl Pki {
     }
 
     fn publish(&self, serials: &[u64], until_year: i32) {
+        self.publish_numbered(serials, until_year, 2);
+    }
+
+    fn publish_numbered(&self, serials: &[u64], until_year: i32, number: u64) {
         let revocation_time = date_time_ymd(2020, 1, 1);
         let entry = |serial: &u64| RevokedCertParams {
             serial_number: (*serial).into(),
@@ -63,7 +67,7 @@ impl Pki {
         let list = CertificateRevocationListParams {
             this_update: revocation_time,
             next_update: date_time_ymd(until_year, 1, 1),
-            crl_number: 1.into(),
+            crl_number: number.into(),
             issuing_distribution_point: None,
             revoked_certs: serials.iter().map(entry).collect(),
             key_identifier_method: KeyIdMethod::Sha256,
@@ -130,8 +134,8 @@ fn a_reloaded_crl_closes_exactly_the_revoked_connections_of_brokers_and_controll
     assert!(!closed.iter_mut().chain(&mut connections(&doomed)).any(is_served));
     assert!(open.iter_mut().all(is_served));
 
-    pki.replace("crl.pem", "not a CRL");
-    eventually("the failure is logged", || broker.log().contains("the file is not a CRL"));
+    pki.publish_numbered(&[1], 3000, 1);
+    eventually("the failure is logged", || broker.log().contains("is older than the one"));
     assert!(!connections(&doomed).iter_mut().any(is_served));
     assert!(connections(&kept).iter_mut().all(is_served));
     for sample in [

@@ -96,7 +96,12 @@ fn chain_of_many_certificates_with_the_same_subject_is_rejected_as_too_complex()
 }
 
 pub(super) fn crl(ca: &Party, serials: &[u64], until_year: i32) -> String {
-    let revocation_time = date_time_ymd(2020, 1, 1);
+    numbered_crl(ca, serials, 1, [2020, until_year])
+}
+
+/// A CRL with this CRL number, which is valid from the first year to the second.
+pub(super) fn numbered_crl(ca: &Party, serials: &[u64], number: u64, years: [i32; 2]) -> String {
+    let revocation_time = date_time_ymd(years[0], 1, 1);
     let entry = |serial: &u64| RevokedCertParams {
         serial_number: (*serial).into(),
         revocation_time,
@@ -105,8 +110,8 @@ pub(super) fn crl(ca: &Party, serials: &[u64], until_year: i32) -> String {
     };
     let list = CertificateRevocationListParams {
         this_update: revocation_time,
-        next_update: date_time_ymd(until_year, 1, 1),
-        crl_number: 1.into(),
+        next_update: date_time_ymd(years[1], 1, 1),
+        crl_number: number.into(),
         issuing_distribution_point: None,
         revoked_certs: serials.iter().map(entry).collect(),
         key_identifier_method: KeyIdMethod::Sha256,

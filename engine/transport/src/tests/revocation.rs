@@ -1,7 +1,7 @@
 //! Handshakes, open connections and monitoring agree about CRLs, and each file reloads by itself.
 
 use super::fixtures::*;
-use super::paths::{admit, crl};
+use super::paths::{admit, crl, numbered_crl};
 use crate::listener_security::ListenerSecurity;
 use crate::trust::time::now;
 use crate::trust::usage::Role;
@@ -143,6 +143,43 @@ fn unusable_file_keeps_its_previous_content_while_the_others_reload() {
         names.iter().zip(&after).for_each(|(name, text)| replace(&files, name, text));
         assert_eq!(tls.files().reload(), Ok(true));
         assert_eq!((applied(), tls.files().failure().is_some()), ([true; 3], false));
+    }
+}
+
+#[test]
+fn older_crl_of_the_same_key_does_not_replace_a_newer_one() {
+    let (files, [ca, other_key]) = (Files::new("older"), ["corp"; 2].map(Party::ca));
+    replace(&files, "truststore", &(ca.pem() + &other_key.pem()));
+    replace(&files, "keystore", &keystore(&files.broker));
+    let list = |ca, serials, number, year| numbered_crl(ca, serials, number, [year, 3000]);
+    let (older, newer) = (list(&ca, &[], 255, 2021), list(&ca, &[REVOKED], 256, 2022));
+    let of_other_key = list(&other_key, &[], 1, 2020);
+    for (texts, is_accepted) in [
+        (vec![older.clone()], false),
+        (vec![list(&ca, &[], 127, 2022)], false),
+        (vec![list(&ca, &[], 256, 2021)], false),
+        (vec![of_other_key.clone(), older.clone()], false),
+        (vec![newer.clone()], true),
+        (vec![older + &newer], true),
+        (vec![of_other_key + &newer], true),
+        // The CA has reset its counter, or has corrected its clock.
+        (vec![list(&ca, &[], 1, 2023)], true),
+        (vec![list(&ca, &[], 257, 2021)], true),
+    ] {
+        replace(&files, "crl", &newer);
+        let tls = client(&files);
+        let reload = |text: &String| {
+            replace(&files, "crl", text);
+            tls.files().reload()
+        };
+        let last = Vec::from_iter(texts.iter().map(reload)).pop().unwrap();
+        assert_eq!(last.is_ok(), is_accepted, "{last:?}");
+        if let (Err(why), 1) = (last, texts.len()) {
+            assert!(why.contains("is older than") && why.contains(&files.path("crl")), "{why}");
+            assert!(
+                open(&tls, &peer(&ca, REVOKED)).is_none() && open(&tls, &peer(&ca, 1)).is_some()
+            );
+        }
     }
 }
 

@@ -1,12 +1,13 @@
 //! Parses certificate revocation lists (CRLs, RFC 5280, section 5).
 
 use super::certificate::Certificate;
-use super::der::{Extensions, INTEGER, SEQUENCE, Values, extension_id};
+use super::der::{Extensions, INTEGER, SEQUENCE, Values, extension_id, only};
 use super::distinguished_name::DistinguishedName;
 use super::signature::{PublicKey, Signed};
 use crate::stores::pem;
 use std::sync::{Arc, OnceLock};
 
+const NUMBER: [u8; 3] = extension_id(20);
 const DELTA_INDICATOR: [u8; 3] = extension_id(27);
 const ISSUING_DISTRIBUTION_POINT: [u8; 3] = extension_id(28);
 const DISTRIBUTION_POINTS: [u8; 3] = extension_id(31);
@@ -23,6 +24,8 @@ pub(crate) struct Crl {
     pub(super) issuer: DistinguishedName,
     /// The encoded authority key identifier, which distinguishes the keys of one issuer.
     pub(super) key_id: Vec<u8>,
+    /// The encoded CRL number, which rises with each CRL of a CA.
+    pub(super) number: Option<Vec<u8>>,
     pub(super) this_update: u64,
     pub(super) next_update: u64,
     /// The serial numbers of the revoked certificates, sorted for binary search.
@@ -35,7 +38,7 @@ pub(crate) struct Crl {
 
 /// Which of its issuer's certificates a CRL covers, according to its issuing distribution point
 /// extension.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Scope {
     /// The encoded names of the CRL's distribution point. If there are none, the CRL covers the
     /// certificates of every distribution point.
@@ -124,8 +127,19 @@ impl Crl {
         fields.end()?;
         let (scope, signer) = (Scope::default(), OnceLock::new());
         let key_id = extensions.get(&AUTHORITY_KEY_ID).unwrap_or_default().to_vec();
+        let number = extensions.get(&NUMBER).and_then(|der| only(der, INTEGER)).map(<[u8]>::to_vec);
         Some((
-            Self { signed, issuer, key_id, this_update, next_update, serials, scope, signer },
+            Self {
+                signed,
+                issuer,
+                key_id,
+                number,
+                this_update,
+                next_update,
+                serials,
+                scope,
+                signer,
+            },
             extensions,
         ))
     }

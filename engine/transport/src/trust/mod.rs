@@ -5,6 +5,7 @@
 
 pub(crate) mod certificate;
 pub(crate) mod crl;
+mod crl_edition;
 pub(crate) mod der;
 pub(crate) mod distinguished_name;
 pub(crate) mod host_name;

@@ -5,6 +5,7 @@
 
 use super::certificate::Certificate;
 use super::crl::{Crl, points_of};
+use super::crl_edition::Edition;
 use super::distinguished_name::DistinguishedName;
 use super::rejection::Rejection;
 use super::signature::PublicKey;
@@ -109,6 +110,8 @@ pub(crate) struct RevocationLists {
     /// The path of the keystore's first certificate, or nothing if the truststore has no such path.
     own: Vec<Issued>,
     algorithms: WebPkiSupportedAlgorithms,
+    /// The CRLs of earlier files whose series this file lacks.
+    absent: Vec<Edition>,
 }
 
 fn has_started(list: &Crl) -> bool {
@@ -123,7 +126,7 @@ impl RevocationLists {
         own: Vec<Issued>,
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Self {
-        let new = Self { lists, authorities, pinned, own, algorithms };
+        let new = Self { lists, authorities, pinned, own, algorithms, absent: Vec::new() };
         for list in &*new.lists {
             new.authorities_of(list).for_each(|ca| new.try_signer(list, &ca.key));
         }
@@ -176,6 +179,27 @@ impl RevocationLists {
             Vec::from_iter(self.lists.iter().map(|list| (&list.issuer, self.defect_of(list))));
         let unusable = defects.iter().find(|(issuer, _)| !defects.contains(&(issuer, None)));
         unusable.and_then(|(_, defect)| *defect).map_or(Ok(()), Err)
+    }
+
+    /// The CRLs that a later file must not precede. A CRL with a defect sets no such limit.
+    fn editions(&self) -> impl Iterator<Item = Edition> {
+        let usable = self.lists.iter().filter(|list| self.defect_of(list).is_none());
+        usable.map(Edition::of).chain(self.absent.iter().cloned())
+    }
+
+    /// Fails if these CRLs would replace a newer one of `previous`.
+    pub(super) fn check_not_older_than(&self, previous: &Self) -> Result<(), String> {
+        let offered = Vec::from_iter(self.lists.iter().map(Edition::of));
+        previous.editions().try_for_each(|loaded| loaded.check_not_replaced_by_older(&offered))
+    }
+
+    /// Remembers the series that only `previous` has, so that they cannot return with older CRLs.
+    pub(super) fn succeeding(mut self, previous: Option<&Self>) -> Self {
+        let own = Vec::from_iter(self.editions());
+        let earlier = previous.into_iter().flat_map(Self::editions);
+        self.absent =
+            earlier.filter(|old| !own.iter().any(|new| new.is_in_series_of(old))).collect();
+        self
     }
 
     /// Returns the time until which the CRLs admit a path that starts with its trust anchor, or

@@ -103,13 +103,15 @@ impl Truststore {
             let path = verified.map(|verified| verified.path).unwrap_or_default();
             RevocationLists::new(lists, store.authorities(own), leaves, path, algorithms)
         };
+        let loaded = previous.and_then(|store| store.revocation_lists.as_ref());
         let read = source.parse(|bytes| {
             let lists = applied(Crl::parse_file(bytes)?);
             lists.check_usable()?;
+            loaded.map_or(Ok(()), |loaded| lists.check_not_older_than(loaded))?;
             Ok(lists)
         });
-        let kept = || Some(applied(Arc::clone(&previous?.revocation_lists.as_ref()?.lists)));
-        Ok(Self { revocation_lists: Some(problems.or_previous(read, kept)?), ..store })
+        let lists = problems.or_previous(read, || Some(applied(Arc::clone(&loaded?.lists))))?;
+        Ok(Self { revocation_lists: Some(lists.succeeding(loaded)), ..store })
     }
 
     /// The trust anchors, and the intermediates of the keystore that lead to one of them.
