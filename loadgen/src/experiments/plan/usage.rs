@@ -184,7 +184,8 @@ impl Load {
         let journaled = |bytes: f64| {
             // Requests that arrive during a write share the next one.
             let arrivals = sent.requests * share;
-            let frames = arrivals / (arrivals * device.write_ms / 1e3).hypot(1.0);
+            let during_write = arrivals * device.write_ms / 1e3;
+            let frames = arrivals / (during_write * during_write + 1.0).sqrt();
             // The tail cache collects less for each segment write when it holds many logs.
             let factor = (64.0 / (self.partitions * share + 1.0)).clamp(1.0, 4.0);
             let writes = bytes / (factor * JOURNALED_BYTES_MAX);
