@@ -47,7 +47,7 @@ const SUMMARIES: [(&str, &str); 2] = [
 loadgen measures a Kafka cluster's throughput, latency, consumer lag and loss.
 Usage: loadgen [COMMAND] [OPTIONS]
 
-  --bootstrap-server HOST:PORT  Cluster to test [default: an embedded broker]
+  --bootstrap-server HOST:PORT  Cluster to test, also -b [default: embedded]
   --command-config FILE         Client properties for TLS or SASL
   --rate RATE                   Records (100k) or bytes (50MB) a second, or max
   --record-size BYTES           Size of each value

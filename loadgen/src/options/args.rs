@@ -58,6 +58,7 @@ pub(crate) struct Args {
     /// Bootstrap servers, HOST:PORT[,..]. If omitted, loadgen starts an embedded broker
     #[arg(
         long,
+        short = 'b',
         env = variable("LOADGEN_BOOTSTRAP_SERVER"),
         value_name = "HOST:PORT",
         help_heading = "Cluster"

@@ -91,8 +91,8 @@ impl Variant {
     /// Derives a run from the options of `base`, overridden by `text`, which is either flags
     /// separated by whitespace or the path of a scenario file.
     pub(crate) fn of_text(base: &Args, text: &str) -> Result<Self, Failure> {
-        let is_path =
-            text.to_ascii_lowercase().ends_with(".toml") && !text.trim().starts_with("--");
+        let is_path = text.to_ascii_lowercase().ends_with(".toml")
+            && !matches!(text.trim().as_bytes(), [b'-', b'-', ..] | [b'-', b'b', b' ', ..]);
         let flags: Vec<String> = match is_path {
             true => vec![format!("--scenario={text}")],
             false => text.split_whitespace().map(str::to_owned).collect(),
@@ -164,6 +164,7 @@ mod tests {
             ("--consumers 0 --assert e2e.p99<=5ms", "--consumers"),
             ("--acks 0 --assert produce.p99<=5ms", "--acks"),
             ("--agents a:1", "--bootstrap-server"),
+            (&format!("--client-id {}", "x".repeat(40_000)), "--client-id"),
             ("--topic-config x", "KEY=VALUE"),
             ("--consume-rate 5k --consumer-delay 1ms", "--consumer-delay"),
         ] {

@@ -57,8 +57,14 @@ pub(crate) fn find<'c>(command: &'c clap::Command, name: &str) -> Option<&'c cla
 
 /// The long names of the options of `command` that appear as flags in `words`.
 pub(crate) fn names_in(command: &clap::Command, words: &[String]) -> Names {
-    let names = words.iter().filter_map(|word| word.strip_prefix("--")?.split('=').next());
-    names.filter_map(|name| Some(find(command, name)?.get_long()?.to_owned())).collect()
+    let option = |word: &String| match word.strip_prefix("--") {
+        Some(long) => find(command, long.split('=').next()?),
+        None => {
+            let short = word.strip_prefix('-')?.chars().next()?;
+            command.get_arguments().find(|arg| arg.get_short() == Some(short))
+        }
+    };
+    words.iter().filter_map(|word| Some(option(word)?.get_long()?.to_owned())).collect()
 }
 
 #[cfg(test)]
@@ -71,6 +77,10 @@ mod tests {
             crate::cli::parse(line.split(' ').map(Into::into)).unwrap();
             assert!(is_given("rate") && is_typed("rate"), "{line}");
             assert!(!is_given("partitions"), "{line}");
+        }
+        for line in ["loadgen -b a:1", "loadgen search -ba:1"] {
+            crate::cli::parse(line.split(' ').map(Into::into)).unwrap();
+            assert!(is_typed("bootstrap-server"), "{line}");
         }
     }
 }

@@ -32,7 +32,7 @@ pub(crate) enum Tool {
 #[derive(clap::Args, Debug)]
 pub(crate) struct Connected {
     /// Bootstrap servers
-    #[arg(long, visible_alias = "broker-list", value_name = "HOST:PORT")]
+    #[arg(long, short = 'b', visible_alias = "broker-list", value_name = "HOST:PORT")]
     bootstrap_server: Option<String>,
     /// Client properties file, including security settings
     #[arg(long, visible_aliases = ["producer.config", "consumer.config"], value_name = "FILE")]
@@ -166,7 +166,7 @@ pub(crate) struct EndToEndPerf {
 #[derive(clap::Args, Debug)]
 struct NamedEndToEnd {
     /// Bootstrap servers
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, short = 'b', value_name = "HOST:PORT")]
     bootstrap_server: Option<String>,
     /// Topic to produce to and consume from
     #[arg(long)]

@@ -89,7 +89,8 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
         files.push((format!("--from {path}"), stored_plan::flags(Path::new(&path))?));
     }
     // Insert after the program name and subcommand, before the first flag.
-    let first = args.iter().skip(1).position(|arg| arg.to_string_lossy().starts_with("--"));
+    let is_flag = |arg: &OsString| matches!(arg.as_encoded_bytes(), [b'-', b'-' | b'b', ..]);
+    let first = args.iter().skip(1).position(is_flag);
     let mut line = args;
     let at = first.map_or(line.len(), |at| at + 1);
     line.splice(at..at, files.iter().flat_map(|(_, flags)| flags).map(OsString::from));

@@ -40,6 +40,7 @@ impl Args {
                 "--late-groups and --scale-consumers need consumers, but --consumers is 0",
             );
         }
+        self.check_name_lengths()?;
         self.check_records()?;
         self.check_emulation()?;
         if self.consume_rate.is_some() && !self.consumer_delay.is_zero() {
@@ -97,6 +98,24 @@ impl Args {
         ];
         match conflicts.into_iter().find(|(_, is_set)| *is_set && self.cold_backlog > 0.0) {
             Some((flag, _)) => Err(format!("--cold-backlog cannot be used with {flag}; omit one")),
+            None => Ok(()),
+        }
+    }
+
+    /// A request would carry only the start of a longer name.
+    fn check_name_lengths(&self) -> Result<(), String> {
+        // loadgen appends the run and the number of the client to some names.
+        const NAME_BYTES_MAX: usize = model::limits::STRING_BYTES_MAX - 64;
+        let names = [
+            ("--topic", self.topic.as_deref()),
+            ("--client-id", Some(self.client_id.as_str())),
+            ("--client-rack", self.client_rack.as_deref()),
+            ("--transactional-id", self.transactional_id.as_deref()),
+        ];
+        let settings = self.topic_config.iter().flat_map(|setting| setting.splitn(2, '='));
+        let mut all = names.into_iter().chain(settings.map(|part| ("--topic-config", Some(part))));
+        match all.find(|(_, name)| name.is_some_and(|name| name.len() > NAME_BYTES_MAX)) {
+            Some((flag, _)) => Err(format!("{flag} must have at most {NAME_BYTES_MAX} bytes")),
             None => Ok(()),
         }
     }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 #[derive(clap::Args, Debug)]
 pub(crate) struct RecordArgs {
     /// Bootstrap servers, HOST:PORT[,..]
-    #[arg(long, env = "LOADGEN_BOOTSTRAP_SERVER", value_name = "HOST:PORT")]
+    #[arg(long, short = 'b', env = "LOADGEN_BOOTSTRAP_SERVER", value_name = "HOST:PORT")]
     bootstrap_server: String,
     /// Kafka client properties file for TLS or SASL
     #[arg(long, env = "LOADGEN_COMMAND_CONFIG", value_name = "FILE")]
