@@ -1,5 +1,6 @@
 //! The `weir config` command, and helpers with which other commands read and alter configs.
 
+use super::config_effect::SettingNames;
 use super::confirm::Confirmation;
 use super::failures::{format_error, join_failures};
 use super::flags::{DryRun, pair};
@@ -25,6 +26,9 @@ const SOURCE_TOPIC: i8 = 1;
 const SOURCE_DYNAMIC_BROKER: i8 = 2;
 const SOURCE_DYNAMIC_DEFAULT: i8 = 3;
 const SOURCE_DEFAULT: i8 = 5;
+const SOURCE_GROUP: i8 = 8;
+/// The type of a described config that the broker has no definition for.
+const TYPE_UNKNOWN: i8 = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
@@ -186,10 +190,54 @@ async fn alter_and_print(
     changes: Vec<IncrementalConfig>,
     dry_run: bool,
 ) -> Result<(), String> {
-    alter(cluster, kind, name, changes, dry_run).await?;
-    let outcome = if dry_run { "validated, not changed" } else { "changed" };
+    let names = setting_names(cluster, kind, name).await;
+    // The cluster decides whether the request is valid and authorized, even if it changes nothing.
+    alter(cluster, kind, name, changes.clone(), dry_run).await?;
+    let mut is_changed = false;
+    for change in &changes {
+        let is_unset = change.config_operation == DELETE;
+        let warning = match &names {
+            Ok(names) if is_unset => names.on_unset(&change.name),
+            Ok(names) => names.on_set(&change.name),
+            Err(why) => {
+                is_unset.then(|| format!("cannot check that {} was set: {why}", change.name))
+            }
+        };
+        is_changed |= !is_unset || warning.is_none() || names.is_err();
+        warning.iter().for_each(|warning| warn(&format!("{}: {warning}", label(name))));
+    }
+    let outcome = match (dry_run, is_changed) {
+        (true, _) => "validated, not changed",
+        (false, true) => "changed",
+        (false, false) => "not changed",
+    };
     print_line(&format!("{}: {outcome}", label(name)));
     Ok(())
+}
+
+async fn setting_names(
+    cluster: &mut Cluster,
+    kind: Kind,
+    name: &str,
+) -> Result<SettingNames, String> {
+    let own = entries(cluster, kind, name, true).await?;
+    let own_source = match kind {
+        Kind::Topic => SOURCE_TOPIC,
+        Kind::Group => SOURCE_GROUP,
+        _ if name.is_empty() => SOURCE_DYNAMIC_DEFAULT,
+        _ => SOURCE_DYNAMIC_BROKER,
+    };
+    let mut defined = own.clone();
+    if own_source == SOURCE_DYNAMIC_DEFAULT {
+        // The defaults of all brokers list only what is set, so one broker supplies the names.
+        let address = cluster.any_address().await?;
+        let nodes = cluster.nodes();
+        let node = nodes.iter().find(|node| node.address == address).or(nodes.first());
+        let id = node.map(|node| node.id.to_string()).unwrap_or_default();
+        defined = entries(cluster, Kind::Broker, &id, true).await.unwrap_or_default();
+    }
+    defined.retain(|entry| entry.config_type != TYPE_UNKNOWN || !is_dynamic(entry));
+    Ok(SettingNames::new(&own, own_source, &defined))
 }
 
 /// The name of a resource in messages. The resource with the defaults of all brokers has none.
@@ -204,7 +252,7 @@ pub(crate) fn source(code: i8) -> &'static str {
         SOURCE_DYNAMIC_DEFAULT => "dynamic default broker",
         4 => "broker",
         SOURCE_DEFAULT => "default",
-        8 => "group",
+        SOURCE_GROUP => "group",
         _ => "other",
     }
 }

@@ -124,6 +124,11 @@ impl Entity {
         all.into_iter().filter(|(_, part)| **part != Part::Absent)
     }
 
+    /// The names of the parts that have one, as one text.
+    pub(super) fn names(&self) -> String {
+        self.parts().filter_map(|(_, part)| part.name()).collect()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.parts().next().is_none()
     }

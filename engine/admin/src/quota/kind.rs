@@ -40,11 +40,9 @@ impl Kind {
     /// Parses a key. The error suggests the nearest one.
     pub(super) fn parse(name: &str) -> Result<Self, String> {
         Self::named(name).ok_or_else(|| {
-            let (names, typed) = (Self::ALL.map(Self::name), name.to_lowercase());
-            let nearest =
-                names.into_iter().map(|one| (strsim::levenshtein(&typed, one), one)).min();
-            match nearest.filter(|(distance, known)| *distance <= known.len() / 2) {
-                Some((_, known)) => format!("the quota {name} is unknown; did you mean {known}?"),
+            let names = Self::ALL.map(Self::name);
+            match crate::nearest_name::nearest(name, names) {
+                Some(known) => format!("the quota {name} is unknown; did you mean {known}?"),
                 None => format!("the quota {name} is unknown; use one of {}", names.join(", ")),
             }
         })

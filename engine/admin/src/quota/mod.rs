@@ -11,6 +11,7 @@ pub(crate) use requests::{DescribeError, Quota, describe};
 use self::entity::{Entity, EntityFlags};
 use self::kind::{Kind, json_value, with_unit};
 use super::flags::DryRun;
+use super::nearest_name::nearest;
 use super::view::{Format, View, print_json, print_line, warn};
 use clap::Subcommand;
 use client::Cluster;
@@ -150,6 +151,20 @@ fn warn_of_prefix(entity: &Entity) {
     }
 }
 
+/// The entity with quotas that a misspelled one without any may stand for.
+fn similar_entity(entity: &Entity, quotas: &[Quota]) -> Option<String> {
+    if quotas.iter().any(|quota| quota.entity.is_same(entity)) {
+        return None;
+    }
+    // Only the names are compared, because the labels of the parts make all entities look alike.
+    let typed = entity.names().replace("User:", "");
+    let names: Vec<String> = quotas.iter().map(|quota| quota.entity.names()).collect();
+    let found =
+        nearest(&typed, names.iter().map(String::as_str)).filter(|name| !name.is_empty())?;
+    let matching = quotas.iter().filter(|quota| quota.entity.names() == found);
+    matching.map(|quota| quota.entity.to_string()).min_by_key(String::len)
+}
+
 async fn delete(
     cluster: &mut Cluster,
     entity: &Entity,
@@ -159,14 +174,17 @@ async fn delete(
 ) -> Result<(), String> {
     let is_named = |key: &str| keys.is_empty() || keys.iter().any(|kind| kind.name() == key);
     let mut found = describe(cluster).await?;
+    let suggestion = similar_entity(entity, &found).map(|name| format!("did you mean {name}?"));
     found.retain(|quota| quota.entity.is_same(entity) && is_named(&quota.key));
     let mut missing: Vec<&str> = keys.iter().map(|kind| kind.name()).collect();
     missing.retain(|key| !found.iter().any(|quota| quota.key == *key));
     if found.is_empty() || !missing.is_empty() {
         let what = if missing.is_empty() { "quota".to_owned() } else { missing.join(" or ") };
         if !if_exists {
-            return Err(format!("{entity}: no {what} is set; see `weir quota list`"));
+            let remedy = suggestion.as_deref().unwrap_or("see `weir quota list`");
+            return Err(format!("{entity}: no {what} is set; {remedy}"));
         }
+        suggestion.iter().for_each(|text| warn(&format!("{entity} has no quotas; {text}")));
         print_line(&format!("{entity}: no {what} is set"));
     }
     for quotas in found.chunk_by(|a, b| a.entity == b.entity) {

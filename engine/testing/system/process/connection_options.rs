@@ -98,9 +98,23 @@ fn config_set_cluster_changes_the_default_settings_of_all_brokers() {
     let run = |code: i32, arguments: &str| {
         exits(code, &mut weir(&home, &format!("config {arguments} -b {}", broker.address)))
     };
-    run(0, "set cluster log.retention.ms=1d max.connections=77");
+    let changed = "all brokers: changed\n";
+    assert_eq!(run(0, "set cluster log.retention.ms=1d max.connections=77"), changed);
     assert!(run(0, "describe cluster").contains("86400000"));
-    run(0, "unset cluster log.retention.ms");
+    exits(0, &mut weir(&home, &format!("topic create t -c retention.ms=1d -b {}", broker.address)));
+    for (arguments, outcome, warning) in [
+        ("unset cluster log.retension.ms", "not changed", "did you mean log.retention.ms?"),
+        ("unset broker 1 log.retention.ms", "not changed", "has no override"),
+        ("unset topic t retension.ms", "not changed", "did you mean retention.ms?"),
+        ("unset topic t retention.ms segment.ms", "changed", "segment.ms has no override"),
+        ("unset group g share.auto.offset.reset", "not changed", "has no override"),
+        ("set cluster num.io.threads=5", "changed", "num.io.threads has no effect"),
+    ] {
+        let printed = run(0, arguments);
+        assert!(printed.contains(&format!(": {outcome}\n")), "{arguments}: {printed}");
+        assert!(printed.contains(warning) && printed.lines().count() == 2, "{printed}");
+    }
+    assert_eq!(run(0, "unset cluster log.retention.ms num.io.threads"), changed);
     let described = run(0, "describe broker 1");
     assert!(described.contains(" 77 ") && !described.contains("86400000"), "{described}");
     assert!(run(1, "set cluster 1 max.connections=5").contains("NAME=VALUE"));

@@ -75,6 +75,7 @@ fn quotas_are_set_listed_and_deleted() {
 
     let partly_missing = "delete --user alice producer_byte_rate consumer_byte_rate";
     assert!(quota(partly_missing, 1).contains("no consumer_byte_rate is set"));
+    assert!(quota("delete --user alcie", 1).contains("did you mean user=alice?"));
     quota("delete --user alice --dry-run", 0);
     assert_eq!(rows(&broker, "list --user alice").len(), 3);
     quota(&format!("{partly_missing} --if-exists"), 0);
