@@ -3,8 +3,10 @@
 use super::view::warn;
 use model::text::redacted;
 
+const DEFAULT_PORT: u16 = 9092;
+
 /// Returns the list as HOST:PORT[,...]. As in the Java client, a prefix such as `PLAINTEXT://` is
-/// accepted and has no effect. An invalid entry is only a warning if another entry is valid.
+/// accepted and has no effect. A missing port means 9092. An invalid entry is only a warning if another entry is valid.
 pub(super) fn normalize(servers: &str) -> Result<String, String> {
     let (mut valid, mut problems) = (Vec::new(), Vec::new());
     for entry in servers.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
@@ -21,19 +23,26 @@ pub(super) fn normalize(servers: &str) -> Result<String, String> {
     Ok(valid.join(","))
 }
 
-fn address_in(entry: &str) -> Result<&str, String> {
+fn address_in(entry: &str) -> Result<String, String> {
     let address = entry.split_once("://").map_or(entry, |(_, address)| address);
     if address.contains('@') {
         return Err("credentials belong in the file of --command-config".to_owned());
     }
     match address.rsplit_once(':').filter(|_| !address.ends_with(']')) {
-        None => Err(format!("the port is missing; use HOST:PORT, such as {address}:9092")),
+        None if is_host(address) => Ok(format!("{address}:{DEFAULT_PORT}")),
+        None => Err("expected HOST or HOST:PORT".to_owned()),
         Some(("", _)) => Err("the host is missing; use HOST:PORT".to_owned()),
         Some((_, port)) if !port.parse::<u16>().is_ok_and(|port| port > 0) => {
             Err("the port must be a number from 1 to 65535".to_owned())
         }
-        Some(_) => Ok(address),
+        Some(_) => Ok(address.to_owned()),
     }
+}
+
+/// A number alone is no host, because it is more likely a port.
+fn is_host(text: &str) -> bool {
+    let is_allowed = |character: char| character.is_alphanumeric() || "-._[]:%".contains(character);
+    text.chars().all(is_allowed) && !text.chars().all(|character| character.is_ascii_digit())
 }
 
 #[cfg(test)]
@@ -41,11 +50,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listener_prefix_is_dropped_and_a_missing_port_is_named() {
+    fn a_listener_prefix_is_dropped_and_a_missing_port_is_9092() {
         assert_eq!(normalize("PLAINTEXT://a:1, [::1]:2,").as_deref(), Ok("a:1,[::1]:2"));
+        assert_eq!(normalize("localhost,SSL://[::1]").as_deref(), Ok("localhost:9092,[::1]:9092"));
         for (servers, named) in [
-            ("localhost", "localhost:9092"),
-            ("SSL://[::1]", "[::1]:9092"),
+            ("9092", "HOST:PORT"),
+            ("SSL://", "HOST:PORT"),
+            ("a b", "HOST:PORT"),
             (":9092", "host is missing"),
             ("a:99999", "65535"),
             ("", "HOST:PORT"),

@@ -4,15 +4,16 @@ use super::view::warn;
 use super::{bootstrap, profiles, units};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use client::{CommandConfig, Settings};
+use client::{CommandConfig, Overrides, Settings};
+use std::ffi::OsStr;
 use std::sync::Arc;
 use std::time::Duration;
 
 const DEFAULT_BOOTSTRAP_SERVER: &str = "127.0.0.1:9092";
 
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone)]
 struct ConnectionFlags {
-    /// Bootstrap brokers to connect to (default: those of the profile, else bootstrap.servers of
+    /// Bootstrap brokers to connect to; a missing port means 9092 (default: those of the profile, else bootstrap.servers of
     /// the client properties file, else 127.0.0.1:9092)
     #[arg(
         long,
@@ -25,7 +26,11 @@ struct ConnectionFlags {
     bootstrap_server: Option<String>,
     /// Kafka client properties file with security.protocol, TLS (ssl.*) and SASL (sasl.*) settings
     #[arg(long, global = true, env = "WEIR_COMMAND_CONFIG", value_name = "FILE")]
-    command_config: Option<CommandConfig>,
+    #[arg(value_parser = client_file)]
+    command_config: Option<String>,
+    /// Client property that overrides the file, such as sasl.username=alice; may be repeated
+    #[arg(long, short = 'X', global = true, value_name = "NAME=VALUE")]
+    command_property: Vec<String>,
     /// Take the bootstrap brokers and the client properties file from this profile
     #[arg(long, global = true, env = "WEIR_PROFILE", value_name = "NAME")]
     profile: Option<String>,
@@ -38,9 +43,34 @@ struct ConnectionFlags {
 /// `#[command(flatten)]` or `Where::augment_args`.
 ///
 /// Each value comes from its flag, else its environment variable, else the profile. The flag
-/// `--profile` overrides both variables, so that an exported address cannot redirect it.
-#[derive(Clone, Debug)]
+/// `--profile` overrides both variables, so that an exported address cannot redirect it. The
+/// current profile applies only if no other option names brokers, a file or a profile, so that its
+/// credentials never reach another cluster.
+#[derive(Clone)]
 pub struct Where(ConnectionFlags);
+
+impl std::fmt::Debug for Where {
+    /// Omits the values, which may be secrets.
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Where").finish_non_exhaustive()
+    }
+}
+
+/// The number of `-X` options in a command line.
+pub fn count_properties(arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> usize {
+    let words = arguments.into_iter().map(|word| word.as_ref().to_string_lossy().into_owned());
+    let is_property =
+        |word: &String| word.starts_with("-X") || word.starts_with("--command-property");
+    words.take_while(|word| word != "--").filter(is_property).count()
+}
+
+/// An invalid file is a usage error. With `-X` it is checked later, because `-X` may complete it.
+fn client_file(path: &str) -> Result<String, String> {
+    if count_properties(std::env::args_os()) == 0 {
+        path.parse::<CommandConfig>()?;
+    }
+    Ok(path.to_owned())
+}
 
 impl Where {
     /// The value of `--timeout`.
@@ -52,23 +82,49 @@ impl Where {
     /// Warns on standard error about client properties that have no effect.
     pub fn resolve(&self) -> Result<(String, Settings), String> {
         client::report_warnings_to(warn);
-        let flags = &self.0;
-        let profile = flags.profile.as_deref().map(profiles::find).transpose()?.unwrap_or_default();
-        let config = match (&flags.command_config, &profile.command_config) {
-            (Some(config), _) => Some(config.clone()),
-            (None, path) => path.as_deref().map(str::parse::<CommandConfig>).transpose()?,
-        };
+        let (flags, overrides) = (&self.0, self.overrides()?);
+        let profile =
+            self.profile()?.as_deref().map(profiles::find).transpose()?.unwrap_or_default();
+        let path = flags.command_config.as_deref().or(profile.command_config.as_deref());
         let mut settings = Settings::plaintext("weir-admin");
         settings.request_timeout = flags.timeout;
-        if let Some(config) = &config {
+        let mut of_properties = None;
+        if path.is_some() || !overrides.is_empty() {
+            let config = CommandConfig::with_overrides(path, &overrides)?;
             settings.security = Arc::clone(&config.security);
-            warn_of_unused(config);
+            warn_of_unused(&config);
+            config.override_warnings.iter().for_each(|warning| warn(&format!("-X: {warning}")));
+            of_properties = config.bootstrap_servers;
+        }
+        if overrides.name_brokers() && of_properties.is_none() {
+            return Err("-X: bootstrap.servers is empty; use HOST:PORT".to_owned());
+        }
+        if overrides.name_brokers() && flags.bootstrap_server.is_some() {
+            warn("-X: ignoring bootstrap.servers, because -b names the brokers");
         }
         let servers = (flags.bootstrap_server.clone())
-            .or(profile.bootstrap_server)
-            .or(config.and_then(|config| config.bootstrap_servers));
+            .or(profile.bootstrap_server.filter(|_| !overrides.name_brokers()))
+            .or(of_properties);
         let servers = bootstrap::normalize(servers.as_deref().unwrap_or(DEFAULT_BOOTSTRAP_SERVER))?;
         Ok((servers, settings))
+    }
+
+    /// The name of the profile that applies, if any.
+    pub(crate) fn profile(&self) -> Result<Option<String>, String> {
+        let flags = &self.0;
+        let names_cluster = flags.profile.is_some()
+            || flags.bootstrap_server.is_some()
+            || flags.command_config.is_some()
+            || self.overrides()?.name_brokers();
+        if names_cluster { Ok(flags.profile.clone()) } else { profiles::current() }
+    }
+
+    fn overrides(&self) -> Result<Overrides, String> {
+        // Clap keeps the values of a global option from only one level of subcommands.
+        if count_properties(std::env::args_os()) > self.0.command_property.len() {
+            return Err("-X: put all properties after the name of the last subcommand".to_owned());
+        }
+        Overrides::parse(&self.0.command_property).map_err(|why| format!("-X: {why}"))
     }
 }
 
@@ -93,6 +149,9 @@ impl FromArgMatches for Where {
             flags.command_config.take_if(|_| !is_flag("command_config"));
         } else {
             flags.profile.take_if(|name| name.is_empty());
+        }
+        if Overrides::parse(&flags.command_property).is_ok_and(|all| all.name_brokers()) {
+            flags.bootstrap_server.take_if(|_| !is_flag("bootstrap_server"));
         }
         Ok(Self(flags))
     }

@@ -31,6 +31,7 @@ mod records;
 mod share_group;
 mod sizes;
 mod streams_group;
+mod string_limit;
 mod topic;
 mod topic_changes;
 mod transaction;
@@ -42,7 +43,7 @@ pub mod view;
 pub use cluster::check::{Check as HealthCheck, Outcome};
 pub use cluster::disk_checks::FREE_PERCENT_MIN;
 pub use cluster::health::{check_health, health_checks};
-pub use connection::Where;
+pub use connection::{Where, count_properties};
 pub use deserializer::{WORKER_ARGUMENT, run_worker};
 pub use failures::failed;
 
@@ -84,7 +85,7 @@ enum Admin {
     /// List, set and delete client quotas; show which quotas apply to a client
     #[command(subcommand)]
     Quota(quota::Verb),
-    /// Save the connection options of a cluster under a name, for --profile
+    /// Save the connection options of a cluster under a name, and select one
     #[command(subcommand)]
     Profile(profiles::Verb),
 }
@@ -132,9 +133,11 @@ pub fn augment(command: clap::Command) -> clap::Command {
 #[must_use]
 pub fn run(matches: &clap::ArgMatches) -> Option<ExitCode> {
     let admin = Admin::from_arg_matches(matches).ok()?;
-    if let Admin::Quota(verb) = &admin
-        && let Err(why) = verb.check()
-    {
+    let usage = match &admin {
+        Admin::Quota(verb) => verb.check(),
+        _ => string_limit::check(matches, || augment(clap::Command::new("weir"))),
+    };
+    if let Err(why) = usage {
         failed(&why);
         return Some(ExitCode::from(2));
     }

@@ -1,15 +1,17 @@
 //! `weir profile`: named connection options in a file of the user's configuration directory.
 //!
-//! The file holds addresses and paths only. Credentials stay in the client properties files.
+//! The file holds addresses and paths only. Credentials stay in the client properties files. The name
+//! of the current profile is in a second file, so that every release can read the first.
 
 use super::bootstrap;
-use super::view::{Format, View, print_line};
+use super::view::{Format, View, print_line, warn};
 use clap::Subcommand;
 use client::CommandConfig;
 use serde_json::{Map, Value, json};
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+const CURRENT_FILE: &str = "current-profile";
 const BOOTSTRAP_SERVER: &str = "bootstrap_server";
 const COMMAND_CONFIG: &str = "command_config";
 
@@ -37,6 +39,15 @@ pub(crate) enum Verb {
         #[arg(long, value_name = "FILE")]
         command_config: Option<CommandConfig>,
     },
+    /// Select the profile for commands that name no brokers, client properties file or profile
+    Use {
+        /// Profile name
+        #[arg(required_unless_present = "none")]
+        name: Option<String>,
+        /// Select no profile
+        #[arg(long, conflicts_with = "name")]
+        none: bool,
+    },
     /// Delete a profile
     Delete {
         /// Profile name
@@ -59,12 +70,9 @@ struct Profiles {
 
 impl Profiles {
     fn load() -> Result<Self, String> {
-        let directory =
-            |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
-        let path = directory("XDG_CONFIG_HOME")
-            .or_else(|| Some(directory("HOME")?.join(".config")))
+        let path = directory()
             .ok_or("profiles need a configuration directory; set HOME or XDG_CONFIG_HOME")?
-            .join("weir/profiles.json");
+            .join("profiles.json");
         let entries = match std::fs::read(&path) {
             Ok(bytes) => {
                 serde_json::from_slice(&properties::text_file::unmarked(&bytes).unwrap_or_default())
@@ -78,18 +86,14 @@ impl Profiles {
         Ok(Self { path, entries })
     }
 
-    /// Replaces the file atomically. If it is a symbolic link, its target is replaced.
     fn save(&self) -> Result<(), String> {
-        let path = self.path.canonicalize().unwrap_or_else(|_| self.path.clone());
-        let temporary = path.with_extension(format!("{}.tmp", std::process::id()));
         let text = serde_json::to_string_pretty(&self.entries).expect("a value becomes text");
-        std::fs::create_dir_all(path.parent().expect("the path has a directory"))
-            .and_then(|()| std::fs::write(&temporary, text + "\n"))
-            .and_then(|()| std::fs::rename(&temporary, &path))
-            .map_err(|error| {
-                let _ = std::fs::remove_file(&temporary);
-                format!("cannot write {}: {error}", path.display())
-            })
+        replace(&self.path, &text)
+    }
+
+    /// Makes a profile the current one, or none.
+    fn select(&self, name: Option<&str>) -> Result<(), String> {
+        replace(&self.path.with_file_name(CURRENT_FILE), name.unwrap_or_default())
     }
 
     fn unknown(&self, name: &str) -> String {
@@ -129,6 +133,47 @@ impl Profiles {
     }
 }
 
+fn directory() -> Option<PathBuf> {
+    let of = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
+    Some(of("XDG_CONFIG_HOME").or_else(|| Some(of("HOME")?.join(".config")))?.join("weir"))
+}
+
+/// Replaces a file atomically. If it is a symbolic link, its target is replaced.
+fn replace(path: &Path, text: &str) -> Result<(), String> {
+    let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let temporary = path.with_extension(format!("{}.tmp", std::process::id()));
+    std::fs::create_dir_all(path.parent().expect("the path has a directory"))
+        .and_then(|()| std::fs::write(&temporary, format!("{text}\n")))
+        .and_then(|()| std::fs::rename(&temporary, &path))
+        .map_err(|error| {
+            let _ = std::fs::remove_file(&temporary);
+            format!("cannot write {}: {error}", path.display())
+        })
+}
+
+/// The name that `weir profile use` has stored. A user without access to a configuration directory
+/// has none.
+fn selected() -> Result<Option<String>, String> {
+    let path = directory().map(|directory| directory.join(CURRENT_FILE));
+    let Some(path) = path.filter(|path| path.exists()) else { return Ok(None) };
+    let text = properties::text_file::read(&path).map_err(|why| {
+        format!("{}: {why}; select a profile with `weir profile use`", path.display())
+    })?;
+    Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned()).filter(|name| !name.is_empty()))
+}
+
+/// The name of the current profile. It fails if that profile is missing, so that the command does
+/// not reach the default address instead.
+pub(super) fn current() -> Result<Option<String>, String> {
+    match selected()? {
+        Some(name) if !Profiles::load()?.entries.contains_key(&name) => Err(format!(
+            "the current profile {name} does not exist; run `weir profile use` with another name \
+             or with --none"
+        )),
+        name => Ok(name),
+    }
+}
+
 /// Reads one profile.
 pub(super) fn find(name: &str) -> Result<Profile, String> {
     Profiles::load()?.get(name)
@@ -138,11 +183,15 @@ pub(super) fn run(verb: Verb) -> Result<(), String> {
     let mut profiles = Profiles::load()?;
     match verb {
         Verb::List { format } => {
-            let mut view = View::new(&["PROFILE", "BOOTSTRAP-SERVER", "COMMAND-CONFIG"]);
+            let current = selected()?;
+            let columns = ["PROFILE", "BOOTSTRAP-SERVER", "COMMAND-CONFIG", "CURRENT"];
+            let mut view = View::new(&columns[..if current.is_some() { 4 } else { 3 }]);
             for name in profiles.entries.keys() {
                 let Profile { bootstrap_server, command_config } = profiles.get(name)?;
                 let servers = bootstrap_server.as_deref().map(model::text::redacted);
-                view.row(vec![json!(name), json!(servers), json!(command_config)]);
+                let mut row = vec![json!(name), json!(servers), json!(command_config)];
+                row.extend(current.as_ref().map(|current| json!(current == name)));
+                view.row(row);
             }
             view.show(format);
         }
@@ -155,10 +204,28 @@ pub(super) fn run(verb: Verb) -> Result<(), String> {
             profiles.save()?;
             print_line(&format!("{name}: saved in {}", profiles.path.display()));
         }
+        Verb::Use { name: Some(name), .. } => {
+            profiles.get(&name)?;
+            profiles.select(Some(&name))?;
+            print_line(&format!("{name}: is the current profile"));
+            let variables = ["WEIR_BOOTSTRAP_SERVER", "WEIR_COMMAND_CONFIG", "WEIR_PROFILE"];
+            let is_set = |name: &&str| std::env::var_os(name).is_some_and(|text| !text.is_empty());
+            for variable in variables.into_iter().filter(is_set) {
+                warn(&format!("{variable} overrides the current profile; unset the variable"));
+            }
+        }
+        Verb::Use { name: None, .. } => {
+            profiles.select(None)?;
+            print_line("no profile is current");
+        }
         Verb::Delete { name } => {
             profiles.entries.remove(&name).ok_or_else(|| profiles.unknown(&name))?;
             profiles.save()?;
             print_line(&format!("{name}: deleted"));
+            if selected()? == Some(name) {
+                profiles.select(None)?;
+                warn("that was the current profile, so commands use the default address again");
+            }
         }
     }
     Ok(())

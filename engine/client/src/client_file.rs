@@ -10,7 +10,7 @@ pub(crate) type Properties = BTreeMap<String, String>;
 /// The names of the bootstrap brokers in the Java client and in librdkafka.
 pub(crate) const BOOTSTRAP_SETTINGS: [&str; 2] = ["bootstrap.servers", "metadata.broker.list"];
 /// librdkafka's names, and the Java names that mean the same.
-const SYNONYMS: [(&str, &str); 3] = [
+pub(crate) const SYNONYMS: [(&str, &str); 3] = [
     ("sasl.mechanisms", "sasl.mechanism"),
     ("sasl.oauthbearer.client.id", "sasl.oauthbearer.client.credentials.client.id"),
     ("sasl.oauthbearer.client.secret", "sasl.oauthbearer.client.credentials.client.secret"),
@@ -101,7 +101,13 @@ pub(crate) fn unused(entries: &[Entry]) -> Vec<String> {
 
 /// Resolves placeholders and translates librdkafka's SASL settings into Java's.
 /// Also returns the texts that came from config providers.
-pub(crate) fn normalize(entries: Vec<Entry>) -> Result<(Properties, Vec<String>), String> {
+///
+/// A JAAS entry wins over librdkafka's SASL settings, except over those in `overridden`, which
+/// replace its options.
+pub(crate) fn normalize(
+    entries: Vec<Entry>,
+    overridden: &[&str],
+) -> Result<(Properties, Vec<String>), String> {
     let mut settings = entries.into_iter().map(|entry| (entry.name, entry.value)).collect();
     let provided = resolve_placeholders(&mut settings)
         .map_err(|error| format!("{}: {}", error.name, error.reason))?;
@@ -130,6 +136,16 @@ pub(crate) fn normalize(entries: Vec<Entry>) -> Result<(Properties, Vec<String>)
             .ok_or("sasl.oauthbearer.extensions: expected NAME=VALUE,...")?;
         options.insert(format!("extension_{name}"), value.to_owned());
     }
+    let mut replacing = options.clone();
+    replacing.retain(|option, _| match option.starts_with("extension_") {
+        true => overridden.contains(&"sasl.oauthbearer.extensions"),
+        false => overridden.contains(&format!("sasl.{option}").as_str()),
+    });
+    if let Some(entry) = settings.get_mut("sasl.jaas.config").filter(|_| !replacing.is_empty()) {
+        let mut login = Login::read(entry)?;
+        login.options.extend(replacing);
+        *entry = login.to_setting();
+    }
     if !options.is_empty() || settings.contains_key(SYNONYMS[1].1) {
         let login = Login { module: "librdkafka".to_owned(), options };
         settings.entry("sasl.jaas.config".to_owned()).or_insert_with(|| login.to_setting());
@@ -147,7 +163,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Properties, String> {
-        normalize(parse_client_file(text.as_bytes())?).map(|read| read.0)
+        normalize(parse_client_file(text.as_bytes())?, &[]).map(|read| read.0)
     }
 
     #[test]

@@ -6,9 +6,8 @@
 //! files, and the lock is never held during I/O.
 #![allow(clippy::disallowed_types)]
 
-use crate::client_file::{
-    BOOTSTRAP_SETTINGS, Properties, is_security_setting, normalize, read_client_file,
-};
+use crate::client_file::{BOOTSTRAP_SETTINGS, Properties, is_security_setting, read_client_file};
+use crate::overrides::Overrides;
 use crate::sasl_config::{JAAS_CONFIG, SaslConfig, jaas_entry};
 use auth::jaas::Login;
 use runtime::clock::{self, Nanos};
@@ -41,6 +40,7 @@ type SecurityValues = BTreeMap<(String, Option<String>), String>;
 /// Keeps the credentials of all connections of a client up to date.
 pub(crate) struct CredentialReloader {
     path: String,
+    overrides: Overrides,
     tls: Option<BrokerTls>,
     state: Mutex<State>,
 }
@@ -56,9 +56,11 @@ struct State {
 }
 
 impl CredentialReloader {
-    /// Starts with the configuration that was built from `settings`, the content of `path`.
+    /// Starts with the configuration that was built from `settings`, the content of `path` with
+    /// `overrides`.
     pub(crate) fn new(
         path: &str,
+        overrides: Overrides,
         settings: &Properties,
         tls: Option<BrokerTls>,
         sasl: Option<Arc<SaslConfig>>,
@@ -66,7 +68,7 @@ impl CredentialReloader {
         let values = security_values(settings, sasl.as_ref().and_then(|sasl| sasl.jaas.as_ref()));
         let reload_at = clock::now() + RELOAD_INTERVAL;
         let state = State { values, sasl, reload_at, is_reloading: false, failure: None };
-        Arc::new(Self { path: path.to_owned(), tls, state: state.into() })
+        Arc::new(Self { path: path.to_owned(), overrides, tls, state: state.into() })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -103,7 +105,7 @@ impl CredentialReloader {
 
     /// Reads the client file, and then the keystore and the truststore even if that failed.
     fn reload(&self) -> Result<(), String> {
-        let read = read_client_file(&self.path).and_then(normalize);
+        let read = read_client_file(&self.path).and_then(|entries| self.overrides.apply(entries));
         let (applied, provided) = match read {
             Ok((settings, provided)) => (self.apply(settings), provided),
             Err(why) => (Err(why), Vec::new()),
@@ -173,10 +175,10 @@ fn check_only_credentials_differ(old: &SecurityValues, new: &SecurityValues) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client_file::parse_client_file;
+    use crate::client_file::{normalize, parse_client_file};
 
     fn values(text: &str) -> SecurityValues {
-        let (settings, _) = normalize(parse_client_file(text.as_bytes()).unwrap()).unwrap();
+        let (settings, _) = normalize(parse_client_file(text.as_bytes()).unwrap(), &[]).unwrap();
         security_values(&settings, jaas_entry(&settings).unwrap().as_ref())
     }
 

@@ -1,10 +1,11 @@
 //! The client's settings, including TLS and SASL, read from Kafka's client properties
 //! (`--command-config`).
 
-use crate::client_file::{BOOTSTRAP_SETTINGS, normalize, read_client_file, unused};
+use crate::client_file::{BOOTSTRAP_SETTINGS, read_client_file, unused};
 use crate::credential_reload::CredentialReloader;
 use crate::identity_provider::with_jvm_truststore;
 use crate::msk_iam::names_handler;
+use crate::overrides::Overrides;
 use crate::sasl::Credentials;
 use crate::sasl_config::{CredentialSource, SaslConfig, jaas_entry};
 use auth::sasl_server::Mechanisms;
@@ -62,6 +63,8 @@ pub struct CommandConfig {
     pub security: Arc<Security>,
     /// The names of the file's properties that this client ignores.
     pub unused: Vec<String>,
+    /// One warning for each override that has no effect.
+    pub override_warnings: Vec<String>,
     /// The file's `bootstrap.servers`, or librdkafka's `metadata.broker.list`.
     pub bootstrap_servers: Option<String>,
 }
@@ -72,8 +75,7 @@ impl FromStr for CommandConfig {
     /// Reads a properties file with the names of the Java client or of librdkafka. New
     /// connections read its credentials again.
     fn from_str(path: &str) -> Result<Self, String> {
-        let entries = read_client_file(path).map_err(|why| format!("{path}: {why}"))?;
-        Self::build(path, entries, true)
+        Self::with_overrides(Some(path), &Overrides::default())
     }
 }
 
@@ -83,13 +85,30 @@ impl CommandConfig {
     /// # Errors
     /// The message names the invalid setting and the remedy.
     pub fn of(path: &str, entries: Vec<properties::Entry>) -> Result<Self, String> {
-        Self::build(path, entries, false)
+        Self::build(path, entries, &Overrides::default(), false)
     }
 
-    fn build(path: &str, entries: Vec<properties::Entry>, is_file: bool) -> Result<Self, String> {
-        let named = |why: String| format!("{path}: {why}");
+    /// Reads a file, if there is one, and applies the properties of the command line to it.
+    ///
+    /// # Errors
+    /// The message names the invalid setting and the remedy.
+    pub fn with_overrides(path: Option<&str>, overrides: &Overrides) -> Result<Self, String> {
+        let read = |path| read_client_file(path).map_err(|why| format!("{path}: {why}"));
+        let entries = path.map(read).transpose()?.unwrap_or_default();
+        Self::build(path.unwrap_or("-X"), entries, overrides, path.is_some())
+    }
+
+    fn build(
+        path: &str,
+        entries: Vec<properties::Entry>,
+        overrides: &Overrides,
+        is_file: bool,
+    ) -> Result<Self, String> {
+        let also = if is_file && !overrides.is_empty() { " with -X" } else { "" };
+        let named = |why: String| format!("{path}{also}: {why}");
         let mut unused = unused(&entries);
-        let (mut settings, provided) = normalize(entries).map_err(named)?;
+        let (mut settings, provided) = overrides.apply(entries).map_err(named)?;
+        let override_warnings = overrides.warnings(&settings);
         let mut security =
             Security::of(&settings).map_err(|why| named(properties::hide(&why, &provided)))?;
         if security.sasl().is_some_and(|sasl| matches!(sasl.source, CredentialSource::MskIam(_))) {
@@ -97,12 +116,19 @@ impl CommandConfig {
         }
         if is_file && (security.tls.is_some() || security.initial_sasl.is_some()) {
             let (tls, sasl) = (security.tls.clone(), security.sasl());
-            security.reloader = Some(CredentialReloader::new(path, &settings, tls, sasl));
+            security.reloader =
+                Some(CredentialReloader::new(path, overrides.clone(), &settings, tls, sasl));
         }
         let bootstrap_servers = BOOTSTRAP_SETTINGS
             .into_iter()
             .find_map(|name| settings.remove(name).filter(|servers| !servers.is_empty()));
-        Ok(Self { path: path.into(), security: Arc::new(security), unused, bootstrap_servers })
+        Ok(Self {
+            path: path.into(),
+            security: Arc::new(security),
+            unused,
+            override_warnings,
+            bootstrap_servers,
+        })
     }
 }
 
@@ -283,11 +309,11 @@ impl Security {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client_file::parse_client_file;
+    use crate::client_file::{normalize, parse_client_file};
 
     fn of(text: &str) -> Result<Security, String> {
         let entries = parse_client_file(text.as_bytes())?;
-        Security::of(&normalize(entries)?.0)
+        Security::of(&normalize(entries, &[])?.0)
     }
 
     #[test]

@@ -143,7 +143,8 @@ fn run(args: Vec<OsString>) -> ExitCode {
         return admin::run_worker();
     }
     let with_secrets = ["serve", "doctor", "remote", "user"];
-    let takes_secrets = args.iter().skip(1).any(|word| with_secrets.iter().any(|one| word == one));
+    let takes_secrets = args.iter().skip(1).any(|word| with_secrets.iter().any(|one| word == one))
+        || admin::count_properties(&args) > 0;
     let secrets = Secrets::of(&args);
     let matches = match command().try_get_matches_from(serve::with_kafka_flags(args)) {
         Ok(matches) => matches,

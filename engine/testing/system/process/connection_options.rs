@@ -49,11 +49,78 @@ fn flags_environment_profiles_and_command_config_select_the_cluster_by_precedenc
     assert!(lists("topic --profile b list", &[exported]).contains("in-b"));
     assert!(lists(&format!("topic -b {} list --profile b", a.address), &[]).contains("in-a"));
 
-    run("profile delete b");
+    let of_b = format!("-X bootstrap.servers={}", b.address);
+    assert!(lists(&format!("topic list {of_b} --profile a"), &[exported]).contains("in-b"));
+    assert!(lists(&format!("topic list {of_b} -b {}", a.address), &[]).contains("because -b"));
+    assert!(!run("profile list").contains("CURRENT"));
+    run("profile use b");
+    assert!(lists("topic list", &[]).contains("in-b") && run("profile list").contains("true"));
+    for (flags, variables) in [("", &[exported][..]), ("--profile a", &[])] {
+        let listed = lists(&format!("topic list {flags}"), variables);
+        assert!(listed.contains("in-a") && !listed.contains("linger.ms"), "{listed}");
+    }
+
+    assert!(run("profile delete b").contains("was the current profile"));
+    assert!(exits(1, &mut weir(&home, "profile use b")).contains("the profiles are a"));
     assert!(exits(1, &mut weir(&home, "topic list --profile b")).contains("the profiles are a"));
-    assert!(exits(1, &mut weir(&home, "profile set c -b localhost")).contains("port is missing"));
+    run("profile set c -b localhost");
+    assert!(run("profile list").contains("localhost:9092"));
     std::fs::write(home.path().join("weir/profiles.json"), "{").unwrap();
     assert!(exits(1, &mut weir(&home, "profile delete a")).contains("profiles.json is malformed"));
+}
+
+#[test]
+fn client_properties_override_the_file_and_no_output_has_their_secrets() {
+    let jaas = "--override=listener.name.plaintext.plain.sasl.jaas.config=PlainLoginModule \
+                required user_alice=\"hunter2\";";
+    let protocols = "--listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT";
+    let (home, broker) =
+        (home(), start_broker(&[protocols, "--sasl.enabled.mechanisms=PLAIN", jaas]));
+    let file = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=alice\n";
+    std::fs::write(home.path().join("partial"), file).unwrap();
+    std::fs::write(home.path().join("wrong"), format!("{file}sasl.password=old\n")).unwrap();
+    let of_rpk = "-X user=alice -Xpass=hunter2 -X sasl.mechanism=plain";
+    for (code, arguments, expected) in [
+        (0, "list --command-config partial -X sasl.password=hunter2", "TOPIC"),
+        (0, "list --command-config wrong -X sasl.password=hunter2", "TOPIC"),
+        (0, &format!("list {of_rpk}"), "TOPIC"),
+        (0, &format!("list {of_rpk} -X ssl.key.password=hunter2"), "ignoring ssl.key.password"),
+        (2, "list --command-config partial", "set both"),
+        (1, "list -X brokers=", "bootstrap.servers is empty"),
+        (1, "list -X hunter2", "property 1 is not NAME=VALUE"),
+        (2, "list -X pass=two hunter2", "quote values"),
+        (1, "-X pass=hunter2 list -X user=alice", "after the name of the last subcommand"),
+    ] {
+        let printed =
+            exits(code, &mut weir(&home, &format!("topic {arguments} -b {}", broker.address)));
+        assert!(
+            printed.contains(expected) && !printed.contains("hunter2"),
+            "{arguments}: {printed}"
+        );
+        assert_eq!(printed.contains("warning"), expected.starts_with("ignoring"), "{printed}");
+    }
+}
+
+#[test]
+fn a_name_that_the_protocol_cannot_carry_is_refused_and_record_data_is_not() {
+    let (home, broker) = (home(), start_broker(&[]));
+    let run = |code, arguments: &str, bytes| {
+        let arguments = arguments.replace('*', &"x".repeat(bytes));
+        exits(code, &mut weir(&home, &format!("{arguments} -b {}", broker.address)))
+    };
+    for arguments in [
+        "consume t -g *",
+        "group delete g *",
+        "transaction abort *",
+        "config set group g a=*",
+        "acl allow User:a read --group *",
+        "topic create t -c *=1",
+    ] {
+        let printed = run(2, arguments, 32_768);
+        assert!(printed.contains("32768 bytes") && printed.len() < 200, "{arguments}: {printed}");
+    }
+    run(0, "config describe group *", 32_767);
+    run(0, "produce t --whole -k * -H h=*", 40_000);
 }
 
 #[test]
