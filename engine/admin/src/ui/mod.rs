@@ -106,7 +106,11 @@ fn serve(matches: &ArgMatches) -> Result<(), String> {
     let (bootstrap, mut settings) = options.cluster.resolve()?;
     settings.client_id = "weir-ui".to_owned();
     settings.request_timeout.get_or_insert(DEFAULT_TIMEOUT);
-    let flags = connection_flags(matches, &bootstrap);
+    let mut flags = connection_flags(matches, &bootstrap);
+    // With `-b`, another command would not use the current profile by itself.
+    if let Some(name) = options.cluster.profile()?.filter(|_| !matches.contains_id("profile")) {
+        flags.extend(["--profile".to_owned(), name]);
+    }
     let console = Rc::new(Console {
         token: Token::select(options.token_file.as_deref(), !options.listen.ip().is_loopback())?,
         registry: options.registry.open(&settings)?,

@@ -103,6 +103,10 @@ pub(crate) fn run(args: &ArgMatches) -> ExitCode {
         let _ = writeln!(std::io::stderr(), "weir: --command-config needs -b or --profile");
         return ExitCode::from(2);
     }
+    if is_given("command_property") && !has_cluster {
+        let _ = writeln!(std::io::stderr(), "weir: -X needs -b or --profile");
+        return ExitCode::from(2);
+    }
     let has_settings = serve::has_settings(args);
     if has_settings && is_given(running::PID) {
         let _ = writeln!(
