@@ -26,7 +26,7 @@ pub(crate) enum Verb {
         #[arg(long)]
         state: Vec<String>,
         /// Show only transactions that have been running for longer than this time, in
-        /// milliseconds or with a unit such as 5m
+        /// milliseconds or with a unit such as 5m; completed ones appear only with --state
         #[arg(
             long,
             visible_alias = "running-longer-than",
@@ -70,6 +70,8 @@ pub(crate) enum Verb {
 
 /// The maximum transaction timeout that `abort` requests when it takes over a transactional ID.
 const TIMEOUT_MS: i32 = 60_000;
+/// The states of a transactional ID that has no transaction in progress.
+const IDLE_STATES: [&str; 4] = ["Empty", "CompleteCommit", "CompleteAbort", "Dead"];
 const ATTEMPTS: u32 = 100;
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
 
@@ -101,6 +103,8 @@ async fn list(
     format: Format,
 ) -> Result<(), String> {
     let mut view = View::new(&["TRANSACTIONAL-ID", "PRODUCER-ID", "STATE", "COORDINATOR"]);
+    // A broker applies the duration filter to the start of completed transactions too.
+    let hides_idle = running_ms >= 0 && states.is_empty();
     let request = ListTransactionsRequest {
         state_filters: states,
         duration_filter: running_ms,
@@ -116,6 +120,9 @@ async fn list(
             return Err(format!("{unknown:?} is not a transaction state"));
         }
         for found in response.transaction_states {
+            if hides_idle && IDLE_STATES.contains(&found.transaction_state.as_str()) {
+                continue;
+            }
             view.row(vec![
                 json!(found.transactional_id),
                 json!(found.producer_id),

@@ -52,7 +52,7 @@ pub use node_probe::{probe_limit, probe_node};
 pub use overrides::Overrides;
 pub use partitioner::partition_of_key;
 pub use reader::{OffsetSpec, PartitionRecords, ReadOptions, TopicReader};
-pub use records::{ConsumedRecord, Header};
+pub use records::{ConsumedRecord, Header, TransactionEvent};
 pub use runtime::timer::within;
 pub use settings::{CommandConfig, Security, Settings};
 pub use snapshots::{Fetcher, fetch_snapshot};

@@ -1,6 +1,6 @@
 //! A member of a consumer group in the classic protocol: it joins, sends heartbeats and commits.
 
-use crate::assignors::ASSIGNORS;
+use crate::assignors::{ASSIGNORS, Assignment};
 use crate::cluster::Cluster;
 use crate::error::{ClientError, ErrorKind};
 use crate::membership::Membership;
@@ -24,12 +24,12 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The group leader checks at this interval whether a subscribed topic has new partitions.
 const METADATA_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A group member that subscribes to one topic. It has no background task: the caller calls
+/// A group member that subscribes to a fixed list of topics. It has no background task: the caller calls
 /// `heartbeat` often, and `join` whenever `must_join` is true. Every method may be cancelled.
 pub struct GroupMember {
     cluster: Cluster,
     membership: Membership,
-    topic: String,
+    topics: Vec<String>,
     coordinator: Option<String>,
     must_join: bool,
     heartbeat_at: Nanos,
@@ -41,11 +41,11 @@ pub struct GroupMember {
 impl GroupMember {
     /// A member that has not joined yet.
     #[must_use]
-    pub fn new(cluster: Cluster, group: &str, topic: &str) -> Self {
+    pub fn new(cluster: Cluster, group: &str, topics: &[String]) -> Self {
         Self {
             cluster,
             membership: Membership::new(group.to_owned()),
-            topic: topic.to_owned(),
+            topics: topics.to_vec(),
             coordinator: None,
             must_join: true,
             heartbeat_at: clock::now(),
@@ -60,14 +60,15 @@ impl GroupMember {
         self.must_join
     }
 
-    /// Takes part in a rebalance, and returns the assigned partitions of the topic.
+    /// Takes part in a rebalance, and returns the assigned partitions of each topic.
     ///
     /// # Errors
     /// The group rejects the member, or its coordinator is unavailable until the timeout.
-    pub async fn join(&mut self) -> Result<Vec<i32>, ClientError> {
+    pub async fn join(&mut self) -> Result<BTreeMap<String, Vec<i32>>, ClientError> {
         let timeouts = (SESSION_TIMEOUT.as_millis() as i32, REBALANCE_TIMEOUT.as_millis() as i32);
         loop {
-            let request = self.membership.join_request(&[&self.topic], &ASSIGNORS, timeouts);
+            let topics: Vec<&str> = self.topics.iter().map(String::as_str).collect();
+            let request = self.membership.join_request(&topics, &ASSIGNORS, timeouts);
             let (joined, _) = self.call(&request, |r: &JoinGroupResponse| r.error_code).await?;
             let error = self.membership.on_joined(&joined);
             if error == ErrorCode::MemberIdRequired {
@@ -84,7 +85,7 @@ impl GroupMember {
     }
 
     /// The assigned partitions, or `None` if another rebalance has started.
-    async fn sync(&mut self, joined: JoinGroupResponse) -> Result<Option<Vec<i32>>, ClientError> {
+    async fn sync(&mut self, joined: JoinGroupResponse) -> Result<Option<Assignment>, ClientError> {
         self.assigned_counts = None;
         if self.membership.must_assign(&joined) {
             let subscriptions = joined.members.iter().filter_map(|one| topics_of(&one.metadata));
@@ -101,7 +102,8 @@ impl GroupMember {
             ErrorKind::Malformed
                 .with(format!("group {}: the assignment is malformed", self.membership.group_id))
         })?;
-        Ok(Some(assigned.remove(&self.topic).unwrap_or_default()))
+        assigned.retain(|topic, partitions| self.topics.contains(topic) && !partitions.is_empty());
+        Ok(Some(assigned))
     }
 
     async fn partition_counts(
@@ -141,10 +143,11 @@ impl GroupMember {
     /// As `join`.
     pub async fn committed(
         &mut self,
+        topic: &str,
         partitions: &[i32],
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
         let topics = Some(vec![OffsetFetchTopic {
-            name: self.topic.clone(),
+            name: topic.to_owned(),
             partition_indexes: partitions.to_vec(),
             ..Default::default()
         }]);
@@ -173,13 +176,15 @@ impl GroupMember {
         Ok(results.filter_map(|one| Some((one.partition_index, one.committed_offset?))).collect())
     }
 
-    /// Commits offsets. Returns false if a rebalance has taken the partitions from this member.
+    /// Commits offsets, by topic. Returns false if a rebalance has taken the partitions from this member.
     ///
     /// # Errors
     /// As `join`.
-    pub async fn commit(&mut self, offsets: &BTreeMap<i32, i64>) -> Result<bool, ClientError> {
-        let offsets = offsets.iter().map(|(partition, offset)| (*partition, *offset)).collect();
-        let request = self.membership.commit_request([(self.topic.as_str(), offsets)].into());
+    pub async fn commit(
+        &mut self,
+        offsets: BTreeMap<&str, Vec<(i32, i64)>>,
+    ) -> Result<bool, ClientError> {
+        let request = self.membership.commit_request(offsets);
         let error_of = |response: &OffsetCommitResponse| {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             first_error(partitions.map(|result| result.error_code))

@@ -4,7 +4,7 @@
 
 use crate::connection::Connection;
 use crate::error::{ClientError, ErrorKind};
-use crate::records::{ConsumedRecord, DECODED_BYTES_MAX, decode};
+use crate::records::{ConsumedRecord, DECODED_BYTES_MAX, TransactionEvent, decode};
 use crate::routes::{BACKOFF, Routes};
 use crate::settings::Settings;
 use model::{ErrorCode, TopicId};
@@ -21,6 +21,10 @@ use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 use wire::primitives::Reader;
+
+/// The timestamps with which ListOffsets requests the two ends of a log.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
 
 /// The limits and the isolation level of a reader's fetches.
 #[derive(Clone, Copy, Debug)]
@@ -64,6 +68,8 @@ pub struct PartitionRecords {
     pub partition: i32,
     /// The records in offset order. Control records and aborted records are left out.
     pub records: Vec<ConsumedRecord>,
+    /// The transactional batches and the markers up to `next_offset`, in offset order.
+    pub transactions: Vec<TransactionEvent>,
     /// The reader's new position. It can advance even if `records` is empty.
     pub next_offset: i64,
     /// The offset of [`OffsetSpec::Latest`] at the time of the fetch, or -1 if out of range.
@@ -161,25 +167,41 @@ impl TopicReader {
         partitions: &[i32],
         spec: OffsetSpec,
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
-        const LATEST: i64 = -1;
-        const EARLIEST: i64 = -2;
         partitions.iter().try_for_each(|partition| self.routes.check(*partition))?;
+        let read_committed = self.options.read_committed;
         let time = match spec {
-            OffsetSpec::Earliest => return self.list_offsets(partitions, EARLIEST).await,
-            OffsetSpec::Latest => return self.list_offsets(partitions, LATEST).await,
+            OffsetSpec::Earliest => {
+                return self.list_offsets(partitions, EARLIEST, read_committed).await;
+            }
+            OffsetSpec::Latest => {
+                return self.list_offsets(partitions, LATEST, read_committed).await;
+            }
             OffsetSpec::Time(time) => time.max(0),
         };
         // The end is read first, so that a record appended between the lookups is not skipped.
-        let mut offsets = self.list_offsets(partitions, LATEST).await?;
-        let found = self.list_offsets(partitions, time).await?;
+        let mut offsets = self.list_offsets(partitions, LATEST, read_committed).await?;
+        let found = self.list_offsets(partitions, time, read_committed).await?;
         offsets.extend(found.into_iter().filter(|(_, offset)| *offset >= 0));
         Ok(offsets)
+    }
+
+    /// Looks up the high watermark of each of these partitions, also with `read_committed`.
+    ///
+    /// # Errors
+    /// As `offsets`.
+    pub async fn high_watermarks(
+        &mut self,
+        partitions: &[i32],
+    ) -> Result<BTreeMap<i32, i64>, ClientError> {
+        partitions.iter().try_for_each(|partition| self.routes.check(*partition))?;
+        self.list_offsets(partitions, LATEST, false).await
     }
 
     async fn list_offsets(
         &mut self,
         partitions: &[i32],
         timestamp: i64,
+        read_committed: bool,
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
         let timeout = self.routes.settings.timeout();
         let (mut found, mut deadline) = (BTreeMap::new(), None);
@@ -198,7 +220,9 @@ impl TopicReader {
                 }
             }
             for (leader, partitions) in by_leader {
-                let listed = self.list_at(leader, &partitions, timestamp, &mut found).await?;
+                let listed = self
+                    .list_at(leader, &partitions, timestamp, read_committed, &mut found)
+                    .await?;
                 failure = listed.or(failure);
             }
             let Some(failure) = failure else { return Ok(found) };
@@ -217,6 +241,7 @@ impl TopicReader {
         leader: String,
         partitions: &[i32],
         timestamp: i64,
+        read_committed: bool,
         found: &mut BTreeMap<i32, i64>,
     ) -> Result<Option<ClientError>, ClientError> {
         let wanted = |&partition_index: &i32| ListOffsetsPartition {
@@ -226,7 +251,7 @@ impl TopicReader {
         };
         let name = self.routes.topic.clone();
         let request = ListOffsetsRequest {
-            isolation_level: i8::from(self.options.read_committed),
+            isolation_level: i8::from(read_committed),
             topics: vec![ListOffsetsTopic {
                 name,
                 partitions: partitions.iter().map(wanted).collect(),
@@ -266,25 +291,49 @@ impl TopicReader {
     /// # Errors
     /// Access is denied, a batch is corrupt, or a partition is unavailable until the timeout.
     pub async fn poll(&mut self) -> Result<Vec<PartitionRecords>, ClientError> {
-        self.find_missing_leaders().await?;
-        self.turn = self.turn.wrapping_add(1);
-        self.send_fetches();
-        let (in_flight, turn) = (&mut self.in_flight, self.turn);
+        Ok(Self::poll_any(&mut [self]).await?.1)
+    }
+
+    /// As `poll`, for the readers of several topics. Also returns the index of the reader that the
+    /// result belongs to.
+    ///
+    /// # Errors
+    /// As `poll`.
+    pub async fn poll_any(
+        readers: &mut [&mut Self],
+    ) -> Result<(usize, Vec<PartitionRecords>), ClientError> {
+        for reader in readers.iter_mut() {
+            reader.find_missing_leaders().await?;
+            reader.turn = reader.turn.wrapping_add(1);
+            reader.send_fetches();
+        }
+        let Some(first) = readers.first() else { return Ok((0, Vec::new())) };
+        let (turn, until) = (first.turn, clock::now() + first.options.max_wait + BACKOFF);
         let next = std::future::poll_fn(|context| {
-            let mut fetches: Vec<_> = in_flight.iter_mut().collect();
+            let mut fetches = Vec::new();
+            for (index, reader) in readers.iter_mut().enumerate() {
+                fetches.extend(reader.in_flight.iter_mut().map(|fetch| (index, fetch)));
+            }
             let first = turn % fetches.len().max(1);
             fetches.rotate_left(first);
-            for (leader, fetch) in fetches {
+            for (index, (leader, fetch)) in fetches {
                 if let Poll::Ready(outcome) = fetch.response.as_mut().poll(context) {
-                    return Poll::Ready((leader.clone(), outcome));
+                    return Poll::Ready((index, leader.clone(), outcome));
                 }
             }
             Poll::Pending
         });
-        let until = clock::now() + self.options.max_wait + BACKOFF;
-        let Some((leader, outcome)) = timer::before(Some(until), next).await else {
-            return Ok(Vec::new());
+        let Some((index, leader, outcome)) = timer::before(Some(until), next).await else {
+            return Ok((0, Vec::new()));
         };
+        Ok((index, readers[index].on_outcome(leader, outcome)?))
+    }
+
+    fn on_outcome(
+        &mut self,
+        leader: String,
+        outcome: FetchOutcome,
+    ) -> Result<Vec<PartitionRecords>, ClientError> {
         let requested = self.in_flight.remove(&leader).expect("it was polled").offsets;
         match outcome {
             Ok((connection, version, body)) => {
@@ -393,8 +442,10 @@ impl TopicReader {
         offset: i64,
         budget: &mut usize,
     ) -> Result<PartitionRecords, ClientError> {
-        let (records, next_offset) = decode(part.records, offset, part.aborted.collect(), budget)
-            .map_err(|error| {
+        let mut transactions = Vec::new();
+        let decoded =
+            decode(part.records, offset, part.aborted.collect(), budget, &mut transactions);
+        let (records, next_offset) = decoded.map_err(|error| {
             let name = self.name(part.partition);
             ErrorKind::Malformed
                 .with(format!("cannot read {name} at offset {offset}: {}", error.meaning()))
@@ -406,7 +457,14 @@ impl TopicReader {
             (false, false) => part.high_watermark,
         };
         let partition = part.partition;
-        Ok(PartitionRecords { partition, records, next_offset, end_offset, is_out_of_range })
+        Ok(PartitionRecords {
+            partition,
+            records,
+            transactions,
+            next_offset,
+            end_offset,
+            is_out_of_range,
+        })
     }
 
     fn on_failure(&mut self, partition: i32, why: &ClientError) {

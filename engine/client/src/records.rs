@@ -2,6 +2,7 @@
 
 use model::{BatchError, Marker, RecordBatch};
 use std::collections::BTreeSet;
+use std::ops::Range;
 use wire::fetch::AbortedTransaction;
 
 /// Decoding stops after the record that takes one response beyond this memory, which bounds it for
@@ -41,14 +42,34 @@ impl ConsumedRecord {
     }
 }
 
+/// What a batch says about the transaction of a producer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TransactionEvent {
+    /// The records at these offsets belong to the producer's current transaction.
+    Records {
+        /// The producer.
+        producer_id: i64,
+        /// The offsets of the batch.
+        offsets: Range<i64>,
+    },
+    /// A marker ends the producer's current transaction.
+    End {
+        /// The producer.
+        producer_id: i64,
+        /// Whether the transaction was committed or aborted.
+        is_committed: bool,
+    },
+}
+
 /// The records from `offset` on, without control batches and `aborted` transactions, and the offset
 /// to fetch next. A corrupt batch is an error only when no progress precedes it. `budget` is the
-/// memory that the response has left.
+/// memory that the response has left. `events` receives those of the batches that were passed.
 pub(crate) fn decode(
     mut bytes: &[u8],
     offset: i64,
     mut aborted: Vec<AbortedTransaction>,
     budget: &mut usize,
+    events: &mut Vec<TransactionEvent>,
 ) -> Result<(Vec<ConsumedRecord>, i64), BatchError> {
     aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
     let (mut records, mut next) = (Vec::new(), offset);
@@ -65,11 +86,16 @@ pub(crate) fn decode(
         while let Some(started) = aborted.pop_if(|transaction| transaction.first_offset <= last) {
             aborting.insert(started.producer_id);
         }
+        let producer_id = batch.producer_id();
         if batch.is_control() {
-            if Marker::read(batch).is_some_and(|marker| !marker.commit) {
-                aborting.remove(&batch.producer_id());
+            let outcome = Marker::read(batch).map(|marker| marker.commit);
+            if outcome == Some(false) {
+                aborting.remove(&producer_id);
             }
-        } else if !(batch.is_transactional() && aborting.contains(&batch.producer_id())) {
+            events.extend(
+                outcome.map(|is_committed| TransactionEvent::End { producer_id, is_committed }),
+            );
+        } else if !(batch.is_transactional() && aborting.contains(&producer_id)) {
             match records_of(batch, next, &mut scratch, budget) {
                 Ok((decoded, first_left_out)) => {
                     records.extend(decoded);
@@ -77,6 +103,10 @@ pub(crate) fn decode(
                 }
                 Err(_) if next > offset => break,
                 Err(error) => return Err(error),
+            }
+            if batch.is_transactional() {
+                let offsets = batch.base_offset().0..last.saturating_add(1);
+                events.push(TransactionEvent::Records { producer_id, offsets });
             }
         }
         next = next.max(last.saturating_add(1));
@@ -153,14 +183,15 @@ mod tests {
         offset: i64,
         aborted: Vec<AbortedTransaction>,
     ) -> Result<(Vec<ConsumedRecord>, i64), BatchError> {
-        super::decode(bytes, offset, aborted, &mut { DECODED_BYTES_MAX })
+        super::decode(bytes, offset, aborted, &mut { DECODED_BYTES_MAX }, &mut Vec::new())
     }
 
     #[test]
     fn an_exhausted_budget_stops_inside_a_batch_and_skips_nothing() {
         let (log, mut budget) = (two_records(10, None, Compression::Gzip), 1);
         let mut offsets_from = |offset| {
-            let (records, next) = super::decode(&log, offset, Vec::new(), &mut budget).unwrap();
+            let (records, next) =
+                super::decode(&log, offset, Vec::new(), &mut budget, &mut Vec::new()).unwrap();
             (Vec::from_iter(records.iter().map(|record| record.offset)), next)
         };
         assert_eq!(offsets_from(10), (vec![10], 11));

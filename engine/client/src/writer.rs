@@ -146,6 +146,12 @@ impl TopicWriter {
         self.routes.check(partition)
     }
 
+    /// The number of the topic's partitions, as of the last metadata.
+    #[must_use]
+    pub fn partition_count(&self) -> usize {
+        self.routes.partitions().len()
+    }
+
     /// Whether a broker has throttled this client because of a quota.
     #[must_use]
     pub fn was_throttled(&self) -> bool {

@@ -3,15 +3,15 @@
 //! An offset is committed only after its record was written to standard output.
 
 use super::decoding::{DecodedRecord, ReadAhead};
-use super::display::put_record;
+use super::display::Layout;
 use super::flags::ConsumeFlags;
 use super::printer::Printer;
+use super::source::Source;
 use super::topic_lookup::brokers_for;
 use crate::failures::{THROTTLED, report};
-use crate::view::{Format, warn};
+use crate::view::warn;
 use client::{
-    Cluster, ConsumedRecord, GroupMember, OffsetSpec, PartitionRecords, ReadOptions, Settings,
-    TopicReader, within,
+    Cluster, ConsumedRecord, GroupMember, PartitionRecords, Settings, TopicReader, within,
 };
 use deserializer::{Deserializer, Registry, TopicDecoder};
 use runtime::clock::{self, Nanos};
@@ -33,26 +33,26 @@ const COMMIT_REJECTED: &str = "the group rebalanced before the last offsets were
                                those records will be delivered again";
 
 struct Consumer {
-    flags: ConsumeFlags,
-    reader: TopicReader,
+    flags: Rc<ConsumeFlags>,
+    /// One for each topic, in the order of the flags.
+    sources: Vec<Source>,
     member: Option<GroupMember>,
     printer: Printer,
-    is_terminal: bool,
+    layout: Layout,
     registry: Option<Rc<Registry>>,
     /// The deserialization failures that have had their warning.
     warned: BTreeSet<String>,
     /// The number of records that `--count` still allows.
     remaining: u64,
-    /// The offset at which each partition is complete. It is empty while following.
-    ends: BTreeMap<i32, i64>,
-    /// The offset after the last printed record of each assigned partition.
-    printed: BTreeMap<i32, i64>,
-    /// The entry of `printed` that becomes true when the printer finishes.
-    printing: Option<(i32, i64)>,
-    committed: BTreeMap<i32, i64>,
+    /// The printed offset that a partition reaches when the printer finishes.
+    printing: Option<(Place, i64)>,
+    is_output_closed: bool,
     commit_at: Nanos,
     discover_at: Nanos,
 }
+
+/// The index of a source, and a partition of its topic.
+type Place = (usize, i32);
 
 pub(super) async fn run(
     mut flags: ConsumeFlags,
@@ -60,11 +60,10 @@ pub(super) async fn run(
     settings: &Settings,
 ) -> Result<(), String> {
     flags.from_time.into_iter().for_each(|time| crate::units::report_time("--from-time", time));
-    let has_layout = !flags.print.is_empty() || flags.key_separator.is_some() || flags.no_newline;
-    if flags.format == Format::Json && has_layout {
-        return Err("--print, --key-separator and --no-newline apply only to --format text".into());
-    }
-    flags.follow |= flags.from_end;
+    flags.until_time.into_iter().for_each(|time| crate::units::report_time("--until-time", time));
+    flags.check()?;
+    let mut seen = BTreeSet::new();
+    flags.topics.retain(|topic| seen.insert(topic.clone()));
     flags.partition.sort_unstable();
     flags.partition.dedup();
     // A member handles signals to commit and leave. This must precede the start of any thread.
@@ -99,23 +98,21 @@ impl Consumer {
     ) -> Result<Self, String> {
         let registry = flags.registry.open(settings)?;
         let mut cluster = Cluster::open_first(bootstrap, settings).await?;
-        let brokers = brokers_for(&mut cluster, &flags.topic, false).await?;
-        let options = ReadOptions { read_committed: flags.read_committed, ..Default::default() };
+        let (flags, mut sources) = (Rc::new(flags), Vec::new());
+        for topic in &flags.topics {
+            let brokers = brokers_for(&mut cluster, topic, false).await?;
+            sources.push(Source::open(topic, Rc::clone(&flags), &brokers, settings).await?);
+        }
         Ok(Self {
-            reader: TopicReader::open(&brokers, settings, &flags.topic, options).await?,
-            member: flags
-                .group
-                .as_ref()
-                .map(|group| GroupMember::new(cluster, group, &flags.topic)),
+            sources,
+            member: flags.group.as_ref().map(|id| GroupMember::new(cluster, id, &flags.topics)),
             printer: Printer::new()?,
-            is_terminal: std::io::stdout().is_terminal(),
+            layout: Layout::new(&flags, std::io::stdout().is_terminal()),
             registry: registry.map(Rc::new),
             warned: BTreeSet::new(),
             remaining: flags.count.unwrap_or(u64::MAX),
-            ends: BTreeMap::new(),
-            printed: BTreeMap::new(),
             printing: None,
-            committed: BTreeMap::new(),
+            is_output_closed: false,
             commit_at: clock::now() + TICK,
             discover_at: clock::now() + DISCOVERY_INTERVAL,
             flags,
@@ -123,105 +120,72 @@ impl Consumer {
     }
 
     async fn consume(&mut self) -> Result<(), String> {
-        if self.member.is_none() {
+        for source in self.sources.iter_mut().filter(|_| self.flags.group.is_none()) {
             let partitions = match self.flags.partition.is_empty() {
-                true => self.reader.partitions(),
+                true => source.reader.partitions(),
                 false => self.flags.partition.clone(),
             };
-            let starts = self.start_offsets(&partitions).await?;
-            self.assign(starts).await?;
+            source.start(&partitions, BTreeMap::new()).await?;
         }
         loop {
             self.maintain_membership().await?;
             self.discover_partitions().await?;
-            if !self.flags.follow && self.reader.positions().is_empty() {
+            for source in &mut self.sources {
+                source.stop_following_if_due().await?;
+            }
+            if self.is_complete() {
                 return Ok(());
             }
-            let was_throttled = self.reader.was_throttled();
-            let polled = self.reader.poll().await?;
-            if self.reader.was_throttled() && !was_throttled {
+            let was_throttled = self.was_throttled();
+            let mut readers = Vec::from_iter(self.sources.iter_mut().map(|one| &mut one.reader));
+            let (index, polled) = TopicReader::poll_any(&mut readers).await?;
+            if self.was_throttled() && !was_throttled {
                 report(THROTTLED);
             }
             for fetched in polled {
                 if fetched.is_out_of_range {
-                    self.reset(fetched.partition).await?;
-                } else if !self.print(fetched).await? || self.remaining == 0 {
+                    self.sources[index].reset(fetched.partition).await?;
+                } else if !self.print(index, &fetched).await? || self.remaining == 0 {
                     return Ok(());
                 }
             }
         }
     }
 
-    /// Where the flags start these partitions.
-    async fn start_offsets(&mut self, partitions: &[i32]) -> Result<BTreeMap<i32, i64>, String> {
-        let spec = match self.flags.from_time {
-            Some(time) => OffsetSpec::Time(time),
-            None if self.flags.from_end => OffsetSpec::Latest,
-            None => OffsetSpec::Earliest,
-        };
-        let mut starts = self.reader.offsets(partitions, spec).await?;
-        match self.flags.offset {
-            None => {}
-            Some(offset @ 0..) => starts.values_mut().for_each(|start| *start = offset),
-            Some(before_end) => {
-                let ends = self.reader.offsets(partitions, OffsetSpec::Latest).await?;
-                for (partition, start) in &mut starts {
-                    *start = (*start).max(ends[partition].saturating_add(before_end));
-                }
-            }
-        }
-        Ok(starts)
+    /// Whether every partition has reached its end. A following member without partitions waits for
+    /// the next rebalance.
+    fn is_complete(&self) -> bool {
+        let is_assigned = self.sources.iter().any(|source| !source.printed.is_empty());
+        self.sources.iter().all(|source| source.reader.positions().is_empty())
+            && (is_assigned || !self.flags.is_following())
     }
 
-    async fn assign(&mut self, starts: BTreeMap<i32, i64>) -> Result<(), String> {
-        if !self.flags.follow {
-            let partitions: Vec<i32> = starts.keys().copied().collect();
-            self.ends.extend(self.reader.offsets(&partitions, OffsetSpec::Latest).await?);
-        }
-        for (partition, offset) in starts {
-            self.printed.insert(partition, offset);
-            // An offset beyond the end is fetched once, so that the broker validates it.
-            if self.ends.get(&partition) != Some(&offset) {
-                self.reader.seek(partition, offset);
-            }
-        }
-        Ok(())
-    }
-
-    /// Moves a position that is outside the log to the nearest end of the log. A group starts
-    /// again as it would without a committed offset, because the topic may have been recreated.
-    async fn reset(&mut self, partition: i32) -> Result<(), String> {
-        let offset = self.printed[&partition];
-        let start = self.reader.offsets(&[partition], OffsetSpec::Earliest).await?[&partition];
-        let end = self.reader.offsets(&[partition], OffsetSpec::Latest).await?[&partition];
-        let restarts = offset < start || self.member.is_some() && !self.flags.from_end;
-        let next = if restarts { start } else { end };
-        warn(&format!(
-            "offset {offset} is outside partition {}-{partition}, which starts at {start} and ends \
-             at {end}; continuing at {next}",
-            self.flags.topic
-        ));
-        self.assign(BTreeMap::from([(partition, next)])).await
+    fn was_throttled(&self) -> bool {
+        self.sources.iter().any(|source| source.reader.was_throttled())
     }
 
     /// Returns false if standard output accepts no more.
-    async fn print(&mut self, fetched: PartitionRecords) -> Result<bool, String> {
-        let partition = fetched.partition;
-        let end = self.ends.get(&partition).copied().unwrap_or(i64::MAX);
-        let mut next = fetched.next_offset.min(end).max(self.printed[&partition]);
+    async fn print(&mut self, index: usize, fetched: &PartitionRecords) -> Result<bool, String> {
+        let (flags, source) = (Rc::clone(&self.flags), &mut self.sources[index]);
+        let (topic, partition) = (flags.topics[index].as_str(), fetched.partition);
+        let is_late =
+            |one: &&ConsumedRecord| flags.until_time.is_some_and(|t| one.timestamp_ms >= t);
+        let first_late = fetched.records.iter().find(is_late).map_or(i64::MAX, |one| one.offset);
+        let end = source.end_of(partition).min(first_late);
+        let mut next = fetched.next_offset.min(end).max(source.printed[&partition]);
         if next >= end {
-            self.reader.unassign(partition);
+            source.reader.unassign(partition);
         }
         let (mut out, mut flush_at) = (Vec::new(), clock::now() + TICK);
         let (registry, mut ahead) = (self.registry.clone(), ReadAhead::default());
-        let deserializers = [self.flags.key_deserializer, self.flags.value_deserializer];
-        let decoder = TopicDecoder::new(registry.as_deref(), &self.flags.topic, deserializers);
+        let deserializers = [flags.key_deserializer, flags.value_deserializer];
+        let decoder = TopicDecoder::new(registry.as_deref(), topic, deserializers);
         let before_end = fetched.records.partition_point(|record| record.offset < end);
         let records = &fetched.records[..self.remaining.min(before_end as u64) as usize];
-        for (index, record) in records.iter().enumerate() {
-            let decoded = ahead.next(&decoder, records[index..].iter()).await;
-            self.warn_of_failures(partition, record, &decoded);
-            put_record(&mut out, &self.flags, self.is_terminal, partition, record, &decoded);
+        for (at, record) in records.iter().enumerate() {
+            let decoded = ahead.next(&decoder, records[at..].iter()).await;
+            self.warn_of_failures((topic, partition), record, &decoded);
+            self.layout.put_record(&mut out, (topic, partition), record, &decoded);
             self.remaining -= 1;
             let after = record.offset.saturating_add(1);
             if self.remaining == 0 {
@@ -230,7 +194,7 @@ impl Consumer {
             }
             // Requests to the registry take time, in which a member must still send heartbeats.
             if out.len() >= CHUNK_BYTES || self.registry.is_some() && clock::now() >= flush_at {
-                if !self.flush(std::mem::take(&mut out), partition, after).await? {
+                if !self.flush(std::mem::take(&mut out), (index, partition), after).await? {
                     return Ok(false);
                 }
                 if let Some(member) = &mut self.member {
@@ -239,13 +203,17 @@ impl Consumer {
                 flush_at = clock::now() + TICK;
             }
         }
-        self.flush(out, partition, next).await
+        let is_written = self.flush(out, (index, partition), next).await?;
+        if let Some(uncommitted) = self.sources[index].uncommitted.as_mut().filter(|_| is_written) {
+            uncommitted.observe(fetched, records);
+        }
+        Ok(is_written)
     }
 
     /// Warns of the first deserialization failure of each kind.
     fn warn_of_failures(
         &mut self,
-        partition: i32,
+        (topic, partition): (&str, i32),
         record: &ConsumedRecord,
         decoded: &DecodedRecord,
     ) {
@@ -262,7 +230,7 @@ impl Consumer {
                     _ if may_be_long => "; if the keys are numbers, add --key-deserializer long",
                     _ => "",
                 };
-                let (topic, offset) = (&self.flags.topic, record.offset);
+                let offset = record.offset;
                 warn(&format!(
                     "the {part} at offset {offset} of {topic}-{partition}, and any with the same \
                      failure, is printed as raw bytes: {why}{rest}"
@@ -273,13 +241,13 @@ impl Consumer {
 
     /// Prints the records of a partition before offset `next`. Returns false if standard output
     /// accepts no more.
-    async fn flush(&mut self, out: Vec<u8>, partition: i32, next: i64) -> Result<bool, String> {
+    async fn flush(&mut self, out: Vec<u8>, place: Place, next: i64) -> Result<bool, String> {
         if out.is_empty() {
-            self.printed.insert(partition, next);
+            self.sources[place.0].printed.insert(place.1, next);
             return Ok(true);
         }
         self.printer.start(out);
-        self.printing = Some((partition, next));
+        self.printing = Some((place, next));
         loop {
             if let Some(is_written) = self.await_printer().await {
                 return Ok(is_written);
@@ -293,22 +261,23 @@ impl Consumer {
     /// Whether the pending output was written, or `None` if it is still blocked after one tick.
     async fn await_printer(&mut self) -> Option<bool> {
         let is_written = within(TICK, self.printer.finished()).await?;
-        self.printed.extend(self.printing.take().filter(|_| is_written));
+        if let Some(((index, partition), next)) = self.printing.take().filter(|_| is_written) {
+            self.sources[index].printed.insert(partition, next);
+        }
+        self.is_output_closed |= !is_written;
         Some(is_written)
     }
 
     async fn discover_partitions(&mut self) -> Result<(), String> {
         let reads_all = self.member.is_none() && self.flags.partition.is_empty();
-        if !(reads_all && self.flags.follow) || clock::now() < self.discover_at {
+        if !(reads_all && self.flags.is_following()) || clock::now() < self.discover_at {
             return Ok(());
         }
-        // If this fails, the next interval repeats it.
-        let _ = self.reader.refresh().await;
+        for source in &mut self.sources {
+            source.discover_partitions().await?;
+        }
         self.discover_at = clock::now() + DISCOVERY_INTERVAL;
-        let mut added = self.reader.partitions();
-        added.retain(|partition| !self.printed.contains_key(partition));
-        let starts = self.reader.offsets(&added, OffsetSpec::Earliest).await?;
-        self.assign(starts).await
+        Ok(())
     }
 
     async fn maintain_membership(&mut self) -> Result<(), String> {
@@ -320,23 +289,19 @@ impl Consumer {
         let Some(member) = self.member.as_mut().filter(|member| member.must_join()) else {
             return Ok(());
         };
-        for partition in std::mem::take(&mut self.printed).into_keys() {
-            self.reader.unassign(partition);
-        }
-        self.committed.clear();
-        let partitions = member.join().await?;
-        if partitions.is_empty() {
+        self.sources.iter_mut().for_each(Source::revoke);
+        let assigned = member.join().await?;
+        if assigned.is_empty() {
             warn("the group assigned all partitions to other members");
-            return Ok(());
         }
-        let committed = member.committed(&partitions).await?;
-        if partitions.iter().any(|partition| !self.reader.partitions().contains(partition)) {
-            self.reader.refresh().await?;
+        for source in &mut self.sources {
+            let Some(partitions) = assigned.get(&source.topic) else { continue };
+            let committed = member.committed(&source.topic, partitions).await?;
+            if partitions.iter().any(|partition| !source.reader.partitions().contains(partition)) {
+                source.reader.refresh().await?;
+            }
+            source.start(partitions, committed).await?;
         }
-        let mut starts = self.start_offsets(&partitions).await?;
-        starts.extend(&committed);
-        self.assign(starts).await?;
-        self.committed = committed;
         Ok(())
     }
 
@@ -344,12 +309,16 @@ impl Consumer {
     async fn commit(&mut self) -> Result<bool, String> {
         self.commit_at = clock::now() + TICK;
         let Some(member) = &mut self.member else { return Ok(true) };
-        if self.printed.is_empty() || self.printed == self.committed {
+        let changed = self.sources.iter().filter(|source| source.printed != source.committed);
+        let offsets: BTreeMap<&str, Vec<_>> = changed
+            .map(|source| (source.topic.as_str(), Vec::from_iter(source.printed.clone())))
+            .collect();
+        if offsets.is_empty() {
             return Ok(true);
         }
-        let is_committed = member.commit(&self.printed).await?;
-        if is_committed {
-            self.committed.clone_from(&self.printed);
+        let is_committed = member.commit(offsets).await?;
+        for source in self.sources.iter_mut().filter(|_| is_committed) {
+            source.committed.clone_from(&source.printed);
         }
         Ok(is_committed)
     }
@@ -361,6 +330,9 @@ impl Consumer {
         let committed = self.commit().await;
         if let Some(member) = &mut self.member {
             member.leave().await;
+        }
+        for source in self.sources.iter_mut().filter(|_| !self.is_output_closed) {
+            source.warn_of_transactions().await;
         }
         if committed? { Ok(()) } else { Err(COMMIT_REJECTED.to_owned()) }
     }

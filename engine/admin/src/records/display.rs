@@ -3,6 +3,7 @@
 use super::decoding::DecodedRecord;
 use super::flags::{ConsumeFlags, Field};
 use super::json;
+use super::template::{Part, Template};
 use crate::view::Format;
 use client::ConsumedRecord;
 use model::text::printable;
@@ -11,48 +12,93 @@ use model::text::printable;
 const TEXT_BYTES_SHOWN: usize = 64 * 1024;
 const BINARY_BYTES_SHOWN: usize = 256;
 
-/// Appends one record to `out`.
-pub(super) fn put_record(
-    out: &mut Vec<u8>,
-    flags: &ConsumeFlags,
+/// How the flags format each record.
+pub(super) struct Layout {
+    /// `None` means JSON.
+    template: Option<Template>,
     is_terminal: bool,
-    partition: i32,
-    record: &ConsumedRecord,
-    decoded: &DecodedRecord,
-) {
-    if flags.format == Format::Json {
-        out.extend_from_slice(json::encode(&flags.topic, partition, record, decoded).as_bytes());
-        out.push(b'\n');
-        return;
+    shows_null: bool,
+}
+
+impl Layout {
+    pub(super) fn new(flags: &ConsumeFlags, is_terminal: bool) -> Self {
+        let template = || flags.format_string.clone().unwrap_or_else(|| template_of(flags));
+        let template = (flags.format != Format::Json).then(template);
+        Self { template, is_terminal, shows_null: flags.show_null }
     }
-    let put = |out: &mut Vec<u8>, bytes: Option<&[u8]>| match is_terminal {
-        true => out.extend_from_slice(for_terminal(bytes).as_bytes()),
-        false => out.extend_from_slice(bytes.unwrap_or_default()),
-    };
-    let [key, value] = decoded.shown(record);
-    for field in &flags.print {
-        match field {
-            Field::Partition => out.extend(partition.to_string().bytes()),
-            Field::Offset => out.extend(record.offset.to_string().bytes()),
-            Field::Timestamp => out.extend(record.timestamp_ms.to_string().bytes()),
-            Field::Key => put(out, key),
-            Field::Headers => {
-                for (index, (key, value)) in record.headers.iter().enumerate() {
-                    out.extend((index > 0).then_some(b','));
-                    put(out, Some(key.as_bytes()));
-                    out.push(b'=');
-                    put(out, value.as_deref());
+
+    /// Appends one record to `out`.
+    pub(super) fn put_record(
+        &self,
+        out: &mut Vec<u8>,
+        (topic, partition): (&str, i32),
+        record: &ConsumedRecord,
+        decoded: &DecodedRecord,
+    ) {
+        let Some(template) = &self.template else {
+            out.extend_from_slice(json::encode(topic, partition, record, decoded).as_bytes());
+            out.push(b'\n');
+            return;
+        };
+        let [key, value] = decoded.shown(record);
+        let number = |out: &mut Vec<u8>, number: i64| out.extend(number.to_string().bytes());
+        let length = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len() as i64);
+        for part in &template.0 {
+            match part {
+                Part::Literal(bytes) => out.extend_from_slice(bytes),
+                Part::Topic => self.put(out, Some(topic.as_bytes())),
+                Part::Partition => number(out, partition.into()),
+                Part::Offset => number(out, record.offset),
+                Part::Timestamp => number(out, record.timestamp_ms),
+                Part::Key => self.put(out, key),
+                Part::KeyLength => number(out, length(key)),
+                Part::Value => self.put(out, value),
+                Part::ValueLength => number(out, length(value)),
+                Part::HeaderCount => number(out, record.headers.len() as i64),
+                Part::Headers => {
+                    for (index, (key, value)) in record.headers.iter().enumerate() {
+                        out.extend((index > 0).then_some(b','));
+                        self.put(out, Some(key.as_bytes()));
+                        out.push(b'=');
+                        self.put(out, value.as_deref());
+                    }
                 }
             }
         }
-        out.push(b'\t');
+    }
+
+    fn put(&self, out: &mut Vec<u8>, bytes: Option<&[u8]>) {
+        let bytes = bytes.or(self.shows_null.then_some(b"NULL"));
+        match self.is_terminal {
+            true => out.extend_from_slice(for_terminal(bytes).as_bytes()),
+            false => out.extend_from_slice(bytes.unwrap_or_default()),
+        }
+    }
+}
+
+/// The layout of `--print`, `--key-separator` and `--no-newline`.
+fn template_of(flags: &ConsumeFlags) -> Template {
+    let mut template = Template::default();
+    for field in &flags.print {
+        template.0.push(match field {
+            Field::Topic => Part::Topic,
+            Field::Partition => Part::Partition,
+            Field::Offset => Part::Offset,
+            Field::Timestamp => Part::Timestamp,
+            Field::Key => Part::Key,
+            Field::Headers => Part::Headers,
+        });
+        template.push_literal(b"\t");
     }
     if let Some(separator) = &flags.key_separator {
-        put(out, key);
-        out.extend_from_slice(separator.as_bytes());
+        template.0.push(Part::Key);
+        template.push_literal(separator.as_bytes());
     }
-    put(out, value);
-    out.extend((!flags.no_newline).then_some(b'\n'));
+    template.0.push(Part::Value);
+    if !flags.no_newline {
+        template.push_literal(b"\n");
+    }
+    template
 }
 
 fn for_terminal(bytes: Option<&[u8]>) -> String {
@@ -86,5 +132,18 @@ mod tests {
         assert!(shown.len() < 2048 && shown.contains("1048576 bytes"), "{shown}");
         assert!(!shown.contains(char::is_control));
         assert!(!for_terminal(Some("€".repeat(1 << 16).as_bytes())).contains("\\x"));
+        let template = Template::parse(r"%k\t%s%h").ok();
+        let layout = Layout { template, is_terminal: true, shows_null: true };
+        let record = ConsumedRecord {
+            offset: 0,
+            timestamp_ms: 0,
+            is_log_append_time: false,
+            key: None,
+            value: Some(b"\x1b".to_vec()),
+            headers: vec![("\n".to_owned(), Some(b"\r".to_vec()))],
+        };
+        let mut out = Vec::new();
+        layout.put_record(&mut out, ("t", 0), &record, &DecodedRecord::default());
+        assert_eq!(out, b"NULL\t\\u{1b}\\n=\\r");
     }
 }

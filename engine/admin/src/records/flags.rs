@@ -1,6 +1,7 @@
 //! The flags of `weir produce` and `weir consume`.
 
 use super::decoding::{RegistryFlag, deserializer};
+use super::template::Template;
 use crate::flags::pair;
 use crate::units;
 use crate::view::Format;
@@ -9,6 +10,7 @@ use clap::{ArgGroup, Args, ValueEnum, value_parser};
 use client::Acks;
 use deserializer::Deserializer;
 use model::Compression;
+use runtime::clock;
 use std::path::PathBuf;
 
 #[derive(Args, Clone)]
@@ -30,6 +32,9 @@ pub(crate) struct ProduceFlags {
     /// Split each line into key and value at the first occurrence of this text; `\t` is a tab
     #[arg(long, short = 'K', value_name = "TEXT", value_parser = separator)]
     pub(super) key_separator: Option<String>,
+    /// Write an empty value as null, which deletes its key from a compacted topic
+    #[arg(long, short = 'Z')]
+    pub(super) tombstone: bool,
     /// Add this header to every record; may be repeated
     #[arg(long, short = 'H', value_name = "NAME=VALUE", value_parser = pair)]
     pub(super) header: Vec<(String, String)>,
@@ -51,9 +56,10 @@ pub(crate) struct ProduceFlags {
 #[derive(Args, Clone)]
 #[command(group(ArgGroup::new("start")))]
 pub(crate) struct ConsumeFlags {
-    /// Topic name
-    pub(super) topic: String,
-    /// Read only these partitions (default: all)
+    /// Topic names
+    #[arg(required = true, value_name = "TOPIC")]
+    pub(super) topics: Vec<String>,
+    /// Read only these partitions of each topic (default: all)
     #[arg(long, short, value_name = "N[,...]", value_delimiter = ',')]
     pub(super) partition: Vec<i32>,
     /// Start at the earliest offset, which is the default; a group's committed offsets come first
@@ -69,10 +75,17 @@ pub(crate) struct ConsumeFlags {
     /// 1970, or a duration before now such as 15m
     #[arg(long, group = "start", value_name = "TIME", value_parser = units::time)]
     pub(super) from_time: Option<i64>,
+    /// End each partition before this offset
+    #[arg(long, value_name = "OFFSET", value_parser = value_parser!(i64).range(0..))]
+    pub(super) until_offset: Option<i64>,
+    /// End each partition before its first record at or after this time, written as for
+    /// --from-time
+    #[arg(long, value_name = "TIME", value_parser = units::time)]
+    pub(super) until_time: Option<i64>,
     /// Wait for new records instead of exiting at the end
     #[arg(long, short)]
     pub(super) follow: bool,
-    /// Exit after this number of records
+    /// Exit after this number of records, of all topics together
     #[arg(
         long,
         short = 'n',
@@ -99,6 +112,18 @@ pub(crate) struct ConsumeFlags {
     /// Print no newline after each value
     #[arg(long)]
     pub(super) no_newline: bool,
+    /// Print each record in this layout, such as '%k=%s\n': %t topic, %p partition, %o offset, %T
+    /// timestamp, %k key, %s value, %K and %S their lengths, %h headers, %H their number
+    #[arg(
+        long,
+        value_name = "FORMAT",
+        value_parser = Template::parse,
+        conflicts_with_all = ["print", "key_separator", "no_newline"]
+    )]
+    pub(super) format_string: Option<Template>,
+    /// Print NULL for a null key, value or header value, instead of nothing
+    #[arg(long, short = 'Z')]
+    pub(super) show_null: bool,
     #[command(flatten)]
     pub(super) registry: RegistryFlag,
     /// How to read keys; auto uses the schema registry, if there is one
@@ -109,8 +134,36 @@ pub(crate) struct ConsumeFlags {
     pub(super) value_deserializer: Deserializer,
 }
 
+impl ConsumeFlags {
+    /// Checks the usage that involves several arguments.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let has_layout = !self.print.is_empty() || self.key_separator.is_some() || self.no_newline;
+        let is_reversed = |start: Option<i64>, end: Option<i64>| start > end && end.is_some();
+        let why = if self.format == Format::Json && has_layout {
+            "--print, --key-separator and --no-newline apply only to --format text"
+        } else if self.format == Format::Json && (self.format_string.is_some() || self.show_null) {
+            "--format-string and --show-null apply only to --format text"
+        } else if is_reversed(self.offset, self.until_offset) {
+            "--until-offset must not be less than --offset"
+        } else if is_reversed(self.from_time, self.until_time) {
+            "--until-time must not be earlier than --from-time; a duration counts back from now"
+        } else if self.follow && self.topics.iter().any(|topic| topic.contains('%')) {
+            "a topic name cannot contain %; -f means --follow, and a layout needs --format-string"
+        } else {
+            return Ok(());
+        };
+        Err(why.to_owned())
+    }
+
+    /// Whether the command waits for new records at this moment.
+    pub(super) fn is_following(&self) -> bool {
+        (self.follow || self.from_end) && self.until_time.is_none_or(|end| clock::unix_ms() < end)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Field {
+    Topic,
     Partition,
     Offset,
     Timestamp,

@@ -106,6 +106,7 @@ fn parse(line: &[u8], flags: &ProduceFlags) -> Result<NewRecord, String> {
     } else {
         record.value = Some(line.to_vec());
     }
+    record.value.take_if(|value| flags.tombstone && value.is_empty());
     record.partition = flags.partition.or(record.partition.filter(|_| !flags.repartition));
     Ok(record)
 }

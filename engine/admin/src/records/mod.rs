@@ -11,7 +11,11 @@ mod input;
 pub(crate) mod json;
 mod printer;
 mod produce;
+mod restore_check;
+mod source;
+mod template;
 mod topic_lookup;
+mod uncommitted;
 
 use clap::Subcommand;
 use client::Settings;
@@ -20,7 +24,7 @@ use client::Settings;
 pub(crate) enum Verb {
     /// Write records to a topic, one for each line of standard input
     Produce(flags::ProduceFlags),
-    /// Print the records of a topic; without other flags, from its beginning to its current end
+    /// Print the records of topics; without other flags, from their beginning to their current end
     Consume(flags::ConsumeFlags),
 }
 

@@ -2,10 +2,12 @@
 
 use super::flags::ProduceFlags;
 use super::input::{self, Chunk, Line};
+use super::restore_check::RestoreCheck;
 use super::topic_lookup::brokers_for;
 use crate::failures::{THROTTLED, join_failures, report};
 use crate::view::Format;
 use client::{Cluster, Settings, TopicWriter};
+use runtime::clock;
 use std::io::IsTerminal;
 use std::sync::mpsc::Receiver;
 
@@ -31,6 +33,10 @@ pub(super) async fn run(
     if flags.format == Format::Json && (flags.whole || flags.key_separator.is_some()) {
         return Err("--whole and --key-separator apply only to --format text".to_owned());
     }
+    if flags.format == Format::Json && flags.tombstone {
+        return Err("--tombstone applies only to --format text; in JSON, use null".to_owned());
+    }
+    let started_ms = clock::unix_ms();
     let input = input::start(&flags)?;
     let mut cluster = Cluster::open_first(bootstrap, settings).await?;
     let brokers = brokers_for(&mut cluster, &flags.topic, true).await?;
@@ -41,9 +47,12 @@ pub(super) async fn run(
     if flags.file.is_none() && std::io::stdin().is_terminal() {
         report("reading records from the terminal; press Ctrl-D to finish");
     }
+    let mut check = (flags.format == Format::Json).then(|| {
+        RestoreCheck::new(&flags.topic, (&brokers, settings), writer.partition_count(), started_ms)
+    });
     let mut totals = Totals::default();
     let mut failures = Vec::new();
-    if let Err(why) = write_all(&mut writer, &input, &mut totals).await {
+    if let Err(why) = write_all(&mut writer, &mut check, &input, &mut totals).await {
         failures.push(why);
         failures.push(format!("stopped; nothing after line {} was sent", totals.last_line));
     }
@@ -58,6 +67,7 @@ pub(super) async fn run(
 
 async fn write_all(
     writer: &mut TopicWriter,
+    check: &mut Option<RestoreCheck>,
     input: &Receiver<Chunk>,
     totals: &mut Totals,
 ) -> Result<(), String> {
@@ -73,7 +83,7 @@ async fn write_all(
                 break;
             }
         }
-        write_round(writer, lines, totals).await?;
+        write_round(writer, check, lines, totals).await?;
         readable?;
     }
     Ok(())
@@ -81,6 +91,7 @@ async fn write_all(
 
 async fn write_round(
     writer: &mut TopicWriter,
+    check: &mut Option<RestoreCheck>,
     lines: Vec<Line>,
     totals: &mut Totals,
 ) -> Result<(), String> {
@@ -97,6 +108,9 @@ async fn write_round(
         if totals.rejected + rejected.len() >= REJECTED_MAX {
             break;
         }
+    }
+    if let Some(check) = check {
+        check.check(&records).await;
     }
     let was_throttled = writer.was_throttled();
     let failures = writer.write(&records).await;

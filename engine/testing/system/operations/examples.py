@@ -3,6 +3,7 @@
 procedures.py runs SCENARIOS. As a script, this file runs the clients that need Java or Go.
 """
 
+import json
 import os
 import shutil
 import subprocess
@@ -87,6 +88,38 @@ def features(site):
         follow_in_shell(site, title)
 
 
+def json_backup(site):
+    """The restore has the committed records with their partitions, timestamps and tombstones."""
+    servers = site.nodes[1].standalone().address
+    site.weir("topic", "create", "orders", "--partitions", "3", "--config", "retention.ms=-1")
+    producer = Producer(client(servers, transactional_id="shop"))
+    producer.init_transactions(60)
+    for value, finish in [
+        (b"aborted", producer.abort_transaction),
+        (b"\xff", producer.commit_transaction),
+        (None, producer.commit_transaction),
+    ]:
+        producer.begin_transaction()
+        for partition in range(3):
+            producer.produce("orders", value, b"key", partition, timestamp=1000, headers={"h": "1"})
+        assert producer.flush(60) == 0
+        finish(60)
+    until("the markers are written", lambda: not site.table("transaction", "producers", "orders", "--open"))
+    os.umask(0o022)
+    follow_in_shell(site, "Back up a topic as JSON")
+    assert (site.top / "orders.jsonl").stat().st_mode & 0o077 == 0, "others can read the backup"
+    follow_in_shell(site, "Restore a topic from JSON")
+
+    def records(topic):
+        lines = site.weir("consume", topic, "--read-committed", "--format", "json").splitlines()
+        found = [json.loads(line) | {"topic": None, "offset": None} for line in lines]
+        return sorted(found, key=lambda record: record["partition"])
+
+    assert len(records("orders")) == 6 and records("orders-restored") == records("orders")
+    again = site.run("produce", "orders-restored", "--format", "json", "--file", str(site.top / "orders.jsonl"))
+    assert (again.returncode, again.stderr) == (0, ""), again
+
+
 def run_client(site, language):
     """Saves the page's program under the name in its first line, and runs it."""
     address = site.nodes[1].standalone().address
@@ -121,6 +154,7 @@ def go_client(site):
 SCENARIOS = [
     getting_started,
     features,
+    json_backup,
     python_client,
     readme,
     every_example_has_a_test,

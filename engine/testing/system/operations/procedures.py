@@ -111,7 +111,9 @@ def restore_a_snapshot(site):
 
 def restore_a_backup(site):
     data = three_with_data(site)
+    os.umask(0o022)
     follow(site, "Back up the volumes")
+    assert (site.top / "backup-1.tar").stat().st_mode & 0o077 == 0, "others can read the archive"
     site.until_replicated()
     assert produce(site.servers(), "orders", [(0, None, b"after the backup")]) == []
     follow(site, "Restore the volumes")

@@ -51,6 +51,13 @@ pub(crate) fn failure(address: &str, arguments: &str, input: &str) -> String {
     String::from_utf8(output.stderr).unwrap()
 }
 
+/// The standard error of a command that must succeed.
+pub(crate) fn warnings(address: &str, arguments: &str, input: &str) -> String {
+    let output = Running::start(address, arguments).finish(input.as_bytes());
+    assert!(output.status.success(), "{arguments}: {output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
 pub(crate) fn rows(address: &str, arguments: &str) -> Vec<Value> {
     serde_json::from_str(&text(address, &format!("{arguments} --format json"), "")).unwrap()
 }
@@ -110,6 +117,77 @@ fn consume_and_produce_in_json_copy_a_topic_exactly_and_piped_output_is_unescape
     let (original, lines) = dump("a");
     text(at, "produce b --format json", &original);
     assert!(lines.len() == 4 && dump("b").1 == lines);
+}
+
+#[test]
+fn produce_warns_of_each_topic_setting_that_affects_restored_records() {
+    let broker = start_broker(&[]);
+    let at = &broker.address;
+    let record = json!({"key": "k", "value": "v".repeat(100), "timestamp": 1000, "partition": 0});
+    let (old, new) =
+        (format!("{record}\n{record}\n"), "{\"key\":\"k\",\"value\":\"v\"}\n".repeat(2));
+    for (topic, (settings, named)) in (0..).zip([
+        ("-c retention.ms=-1", ""),
+        ("", "retention.ms=604800000"),
+        ("-c retention.ms=-1 -c retention.bytes=150", "retention.bytes=150"),
+        ("-c message.timestamp.type=LogAppendTime", "replaces the timestamps"),
+        ("-c cleanup.policy=compact", "cleanup.policy=compact"),
+        ("-c retention.ms=-1 -c message.timestamp.before.max.ms=1h", "before.max.ms=3600000"),
+    ]) {
+        text(at, &format!("topic create t{topic} -p 1 {settings}"), "");
+        let produce = format!("produce t{topic} --format json");
+        assert_eq!(warnings(at, &produce, &new), "", "{settings}");
+        let output = Running::start(at, &produce).finish(old.as_bytes());
+        let warned = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.success(), !named.contains("before"), "{warned}");
+        assert_eq!(warned.matches("warning").count(), usize::from(!named.is_empty()), "{warned}");
+        assert!(warned.contains(named), "{settings}: {warned}");
+    }
+    for flags in ["", "--read-committed"] {
+        assert_eq!(warnings(at, &format!("consume t0 --format json {flags}"), ""), "");
+    }
+}
+
+#[test]
+fn consume_reads_several_topics_up_to_an_end_in_a_given_layout() {
+    let broker = start_broker(&NO_REBALANCE_DELAY);
+    let at = &broker.address;
+    let sorted = |arguments: &str| {
+        let mut lines = Vec::from_iter(text(at, arguments, "").lines().map(str::to_owned));
+        lines.sort();
+        lines.join(" ")
+    };
+    for topic in ["a", "b"] {
+        text(at, &format!("topic create {topic} -p 1 -c retention.ms=-1"), "");
+        let record = |n| json!({"value": format!("{topic}{n}"), "timestamp": n * 1000});
+        let input = String::from_iter((0..3).map(|n| format!("{}\n", record(n))));
+        text(at, &format!("produce {topic} --format json"), &input);
+    }
+    for (flags, expected) in [
+        ("a", "a0 a1 a2 b0 b1 b2"),
+        ("--follow -n 6", "a0 a1 a2 b0 b1 b2"),
+        ("-o 1 --until-offset 2 --print topic", "a\ta1 b\tb1"),
+        ("--follow --until-offset 1", "a0 b0"),
+        ("--until-offset 99 -o 2", "a2 b2"),
+        ("--from-time 1000 --until-time 2000", "a1 b1"),
+        ("--follow --until-time 1h -o -1", "a2 b2"),
+        ("-g g --until-time 1000", "a0 b0"),
+        ("-g g --follow -n 4", "a1 a2 b1 b2"),
+        ("-g g", ""),
+    ] {
+        assert_eq!(sorted(&format!("consume a b {flags}")), expected, "{flags}");
+    }
+    assert!(failure(at, "consume a missing", "").contains("missing does not exist"));
+    assert!(failure(at, "consume a -o 2 --until-offset 1", "").contains("--until-offset"));
+
+    text(at, "produce a -K : -H h=1 -Z", "gone:\n:kept\n");
+    text(at, "produce a", "\n");
+    assert_eq!(text(at, "consume a -o 3 -K = -Z", ""), "gone=NULL\n=kept\nNULL=\n");
+    assert_eq!(
+        text(at, r"consume a -o 3 --format-string %t/%p/%o:%K,%S,%H[%h]%k%s\x3b", ""),
+        "a/0/3:4,-1,1[h=1]gone;a/0/4:0,4,1[h=1]kept;a/0/5:-1,0,0[];"
+    );
+    assert_eq!(text(at, r"consume b -o 2 --format-string %T\t%v\n", ""), "2000\tb2\n");
 }
 
 #[test]
@@ -239,4 +317,26 @@ fn read_committed_skips_aborted_records_and_stops_at_an_open_transaction() {
     assert_eq!(text(at, "consume t", ""), "aborted\ncommitted\nopen\n");
     assert_eq!(text(at, "consume t --read-committed -f -n 1", ""), "committed\n");
     assert_eq!(text(at, "consume t --read-committed", ""), "committed\n");
+
+    // The offsets of the three records are 0, 2 and 4. The first fetch has all markers.
+    for (flags, expected) in [
+        ("", &["aborted transaction, as at offset 0", "still open, as at offset 4"][..]),
+        ("-n 1", &["aborted transaction"]),
+        ("-o 2", &["still open"]),
+        ("-o 2 -n 1", &[]),
+        ("-o 1 --until-offset 4", &[]),
+        ("--read-committed", &["ends partition t-0 at offset 4"]),
+        ("--read-committed -n 1", &[]),
+    ] {
+        let warned = warnings(at, &format!("consume t --format json {flags}"), "");
+        assert_eq!(warned.lines().count(), expected.len(), "{flags}: {warned}");
+        assert!(expected.iter().all(|part| warned.contains(part)), "{flags}: {warned}");
+    }
+    assert_eq!(warnings(at, "consume t", ""), "");
+    let running = rows(at, "transaction list --running-longer-than 0");
+    assert!(running.iter().any(|row| row["transactional_id"] == "open"), "{running:?}");
+    eventually("completed transactions are not listed as running", || {
+        rows(at, "transaction list --running-longer-than 0").len() == 1
+    });
+    assert_eq!(rows(at, "transaction list").len(), 3);
 }
