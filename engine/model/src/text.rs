@@ -33,6 +33,24 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
+/// Quotes a word of a printed command, so that a shell reads it as one literal argument.
+#[must_use]
+pub fn shell_quoted(word: &str) -> String {
+    let is_plain =
+        |character: char| character.is_ascii_alphanumeric() || "-_.,:/".contains(character);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    if !word.contains(is_unprintable) {
+        return format!("'{}'", word.replace('\'', r"'\''"));
+    }
+    let escaped = word.bytes().map(|byte| match is_plain(byte.into()) {
+        true => char::from(byte).to_string(),
+        false => format!("\\x{byte:02x}"),
+    });
+    format!("$'{}'", escaped.collect::<String>())
+}
+
 /// Whether the name of a setting, flag or environment variable indicates a secret value. Beside
 /// the broker's own secret settings, it recognizes the usual names of other programs.
 #[must_use]

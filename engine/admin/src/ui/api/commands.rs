@@ -1,7 +1,7 @@
 //! The `weir` commands that show the same as a view, quoted so that they are safe to paste.
 
 use crate::ui::state::Console;
-use model::text::is_unprintable;
+pub(super) use model::text::shell_quoted as quoted;
 
 /// `words` start with the subcommand. `names` are its positional arguments.
 pub(super) fn command(console: &Console, words: &[&str], names: &[&str]) -> String {
@@ -11,22 +11,6 @@ pub(super) fn command(console: &Console, words: &[&str], names: &[&str]) -> Stri
         false => &[&["weir"], words, names, &flags],
     };
     ordered.concat().into_iter().map(quoted).collect::<Vec<_>>().join(" ")
-}
-
-pub(super) fn quoted(word: &str) -> String {
-    let is_plain =
-        |character: char| character.is_ascii_alphanumeric() || "-_.,:/".contains(character);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    if !word.contains(is_unprintable) {
-        return format!("'{}'", word.replace('\'', r"'\''"));
-    }
-    let escaped = word.bytes().map(|byte| match is_plain(byte.into()) {
-        true => char::from(byte).to_string(),
-        false => format!("\\x{byte:02x}"),
-    });
-    format!("$'{}'", escaped.collect::<String>())
 }
 
 #[cfg(test)]
