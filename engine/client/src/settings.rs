@@ -157,7 +157,8 @@ impl Security {
     }
 
     /// The current TLS configuration for brokers, or `None` for a plaintext protocol.
-    pub(crate) fn tls(&self) -> Option<Arc<ClientConfig>> {
+    #[must_use]
+    pub fn tls(&self) -> Option<Arc<ClientConfig>> {
         self.tls.as_ref().map(BrokerTls::config)
     }
 

@@ -424,9 +424,21 @@ impl Config {
     /// since the Unix epoch. This reads the keystore again.
     #[must_use]
     pub fn certificate_expiry_ms(&self, listener: &str) -> Option<i64> {
+        transport::tls::keystore_expiry_ms(&self.of_listener(listener))
+    }
+
+    /// Checks that a TLS listener's certificate names `host`. This reads the keystore again.
+    ///
+    /// # Errors
+    /// A client that verifies host names would reject the certificate.
+    pub fn check_certificate_name(&self, listener: &str, host: &str) -> Result<(), String> {
+        transport::rehearsal::check_host_name(&self.of_listener(listener), host)
+    }
+
+    fn of_listener(&self, listener: &str) -> BTreeMap<String, String> {
         let mut values = Values::default();
         values.set.clone_from(&self.set);
-        transport::tls::keystore_expiry_ms(&values.of_listener(listener))
+        values.of_listener(listener)
     }
 
     /// Each listener that this node binds, including the controller's, with its security.

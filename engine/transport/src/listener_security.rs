@@ -203,6 +203,15 @@ impl ListenerSecurity {
             .expiry_unix_seconds()
     }
 
+    /// Runs a TLS handshake in memory with a client that connects to `host`.
+    ///
+    /// # Errors
+    /// One side rejects the other. The text has the remedy, if there is one.
+    pub fn rehearse(&self, client: Arc<rustls::ClientConfig>, host: &str) -> Result<(), String> {
+        let Some(tls) = &self.tls else { return Ok(()) };
+        crate::rehearsal::handshake(Arc::clone(&tls.current().config), client, host)
+    }
+
     /// Admits a connection, after a TLS handshake if the listener uses TLS. `pool` provides the
     /// receive buffers.
     ///
