@@ -119,17 +119,26 @@ thread_local! {
     static SEEN: RefCell<Seen> = RefCell::default();
 }
 
+fn cannot_open(destination: &str, error: &std::io::Error) -> String {
+    format!(
+        "{AUDIT_LOG}={destination}: {error}; name a writable file in an existing directory, or stdout"
+    )
+}
+
+/// Checks that `start` could open the destination, without creating or changing it.
+///
+/// # Errors
+/// The text with which `start` would fail.
+pub fn check(destination: &str) -> Result<(), String> {
+    Sink::check(destination).map_err(|error| cannot_open(destination, &error))
+}
+
 /// Opens the destination and starts the writer.
 ///
 /// # Errors
 /// The destination cannot be opened, or no thread can be started.
 pub fn start(destination: &str, node_id: i32) -> Result<(), String> {
-    let sink = Sink::open(destination).map_err(|error| {
-        format!(
-            "{AUDIT_LOG}={destination}: {error}; name a writable file in an existing directory, or \
-             stdout"
-        )
-    })?;
+    let sink = Sink::open(destination).map_err(|error| cannot_open(destination, &error))?;
     let (queue, entries) = channel();
     let log = LOG.get_or_init(|| AuditLog {
         queue,

@@ -1,8 +1,9 @@
 //! The destination of the audit log: standard output, a named pipe, or a file that may be rotated.
 
+use runtime::volume::Volume;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::{FileExt as _, FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -60,12 +61,35 @@ fn write_lines(mut file: &File, rest: &mut &[u8]) -> io::Result<()> {
     Ok(())
 }
 
+fn standard_stream(destination: &str) -> Option<io::Result<OwnedFd>> {
+    match destination {
+        "stdout" | "/dev/stdout" | "-" => Some(io::stdout().as_fd().try_clone_to_owned()),
+        "stderr" | "/dev/stderr" => Some(io::stderr().as_fd().try_clone_to_owned()),
+        _ => None,
+    }
+}
+
 impl Sink {
+    /// Checks that `open` would succeed. A pipe stays closed, because its reader would see an end
+    /// of file, and a descriptor exists only in the node's process.
+    pub(super) fn check(destination: &str) -> io::Result<()> {
+        let path = std::path::absolute(destination)?;
+        let is_descriptor = path.starts_with("/dev/fd") || path.starts_with("/proc/self");
+        match path.metadata() {
+            _ if is_descriptor || standard_stream(destination).is_some() => Ok(()),
+            Ok(found) if !found.is_file() && !found.is_dir() => Ok(()),
+            Ok(_) => OpenOptions::new().append(true).open(path).map(drop),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let is_parent = |volume: &Volume| Some(&*volume.existing) == path.parent();
+                Volume::of(&path).filter(is_parent).ok_or(error)?.writable
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     pub(super) fn open(destination: &str) -> io::Result<Self> {
-        let stream = match destination {
-            "stdout" | "/dev/stdout" | "-" => io::stdout().as_fd().try_clone_to_owned(),
-            "stderr" | "/dev/stderr" => io::stderr().as_fd().try_clone_to_owned(),
-            _ => return Self::open_path(Path::new(destination)),
+        let Some(stream) = standard_stream(destination) else {
+            return Self::open_path(Path::new(destination));
         };
         let file = stream?.into();
         Ok(Self { path: None, is_stderr: is_stderr(&file), file, unfinished: Vec::new() })

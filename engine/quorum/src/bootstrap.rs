@@ -8,7 +8,7 @@ use crate::discovery::{Found, Survey, probe, survey};
 use crate::election_state;
 use crate::error::QuorumError;
 use crate::files::LOG_DIR;
-use crate::node::{Node, now_ms};
+use crate::node::{Node, Settings, now_ms};
 use crate::voters::{VoterAt, keys};
 use raft::{ElectionState, Voter};
 use runtime::{random, timer};
@@ -29,7 +29,7 @@ const DNS_SETTLES_MS: u64 = 8_000;
 pub(crate) async fn form(node: &Rc<Node>) -> Result<(), QuorumError> {
     if node.cluster_id().is_empty() {
         let Some((cluster_id, voters)) = find(node).await? else { return Ok(()) };
-        check_id(node, &cluster_id)?;
+        check_id(&node.settings, &cluster_id)?;
         let mut identity = node.identity.borrow().clone();
         (identity.cluster_id, identity.voters) = (cluster_id, voters);
         // Persist the cluster id before peers learn it. Otherwise a restart could bootstrap a
@@ -37,7 +37,7 @@ pub(crate) async fn form(node: &Rc<Node>) -> Result<(), QuorumError> {
         election_state::write(&node.settings.dir, &identity).await?;
         node.identity.replace(identity);
     }
-    check_id(node, &node.cluster_id())?;
+    check_id(&node.settings, &node.cluster_id())?;
     let log = node.log.borrow().end();
     let persisted = node.identity.borrow().election_state();
     // The log's last epoch can be higher than the persisted epoch.
@@ -59,8 +59,17 @@ pub(crate) async fn form(node: &Rc<Node>) -> Result<(), QuorumError> {
     Ok(())
 }
 
-fn check_id(node: &Node, id: &str) -> Result<(), QuorumError> {
-    match &node.settings.required_cluster_id {
+/// Applies the checks of `form` that need no other controller. `cluster_id` is the stored one.
+pub(crate) fn check_alone(settings: &Settings, cluster_id: &str) -> Result<(), QuorumError> {
+    match cluster_id {
+        "" if settings.servers.is_empty() => new_cluster(settings, Vec::new()).map(drop),
+        "" => Ok(()),
+        id => check_id(settings, id),
+    }
+}
+
+fn check_id(settings: &Settings, id: &str) -> Result<(), QuorumError> {
+    match &settings.required_cluster_id {
         Some(required) if required != id => Err(QuorumError::Configuration(format!(
             "the quorum belongs to cluster {id}, but weir.cluster.id (CLUSTER_ID) is {required}; \
              give all nodes the id {id}, or use empty directories"
@@ -72,7 +81,7 @@ fn check_id(node: &Node, id: &str) -> Result<(), QuorumError> {
 /// Discovers the cluster id and the voters. Returns `None` if the controller is stopping.
 async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, QuorumError> {
     if node.settings.servers.is_empty() {
-        return new_cluster(node, vec![node.me()]).map(Some);
+        return new_cluster(&node.settings, vec![node.me()]).map(Some);
     }
     let mut tell_at = now_ms() + LOG_INTERVAL_MS;
     let settled_at = now_ms() + DNS_SETTLES_MS;
@@ -182,20 +191,25 @@ fn decide(
     }
     let is_first = ids[0] == me.id;
     node.initial_voters.replace(ids);
-    (is_first && disagrees(node, found).is_none()).then(|| new_cluster(node, voters)).transpose()
+    (is_first && disagrees(node, found).is_none())
+        .then(|| new_cluster(&node.settings, voters))
+        .transpose()
 }
 
 /// Returns the id and voters of a new cluster. Fails if the local broker has data of an existing
 /// cluster.
-fn new_cluster(node: &Node, voters: Vec<VoterAt>) -> Result<(String, Vec<VoterAt>), QuorumError> {
-    let Some(before) = &node.settings.member_of else {
-        return Ok((node.settings.new_cluster_id.clone(), voters));
+fn new_cluster(
+    settings: &Settings,
+    voters: Vec<VoterAt>,
+) -> Result<(String, Vec<VoterAt>), QuorumError> {
+    let Some(before) = &settings.member_of else {
+        return Ok((settings.new_cluster_id.clone(), voters));
     };
     Err(QuorumError::Configuration(format!(
         "log.dirs has records of cluster {before}, and neither {} nor another controller has its \
          metadata; restore {LOG_DIR} in metadata.log.dir, or add a controller that has it to \
          controller.quorum.bootstrap.servers; nothing was changed",
-        node.settings.dir.display()
+        settings.dir.display()
     )))
 }
 

@@ -109,9 +109,10 @@ pub(crate) async fn read(dir: &Path, node_id: i32) -> Result<Read, QuorumError> 
             Ok(Read::Known(NodeIdentity { node_id, ..read }))
         }
         Read::Known(read) if read.node_id != node_id => Err(QuorumError::Configuration(format!(
-            "{}: the file belongs to the controller with node.id={}, not {node_id}",
+            "{}: the file belongs to the controller with node.id={owner}, not {node_id}; \
+             start with --node.id {owner}, or choose another directory",
             path_in(dir).display(),
-            read.node_id
+            owner = read.node_id
         ))),
         read => Ok(read),
     }

@@ -78,45 +78,37 @@ impl Files {
                 dir.display()
             )));
         }
-        let names = fs::list(&dir).map_err(|error| file_error(&dir, "list", &error))?;
-        let bases = names.iter().filter_map(|name| name.strip_suffix(".log")?.parse::<i64>().ok());
-        let base = bases.max().unwrap_or(0);
-        let ends = names.iter().filter_map(|name| snapshot_end(name));
-        let snapshot = match ends.filter(|end| end.offset == base && base > 0).max() {
-            Some(end) => read_snapshot(&dir, end).await?.map(|read| Some(Rc::new(read))),
-            None if base > 0 => Err(format!(
-                "{}: the log starts at offset {base}, and the snapshot of the earlier records is \
-                 missing",
-                dir.display()
-            )),
-            None => Ok(None),
-        };
+        let (base, snapshot) = read_newest_snapshot(&dir).await?;
         let path = log_path(&dir, base);
         let file = File::open(&path, WRITES).map_err(|error| file_error(&path, "open", &error))?;
-        let (bytes, snapshot) = match read(&path).await? {
-            Ok(bytes) => (bytes, snapshot),
-            Err(why) => (Vec::new(), Err(why)),
-        };
-        let files = Self { dir, file, base, bytes: bytes.len(), _lock: lock };
-        let mut log = match snapshot {
-            Ok(snapshot) => Log::from_snapshot(snapshot),
-            Err(why) => return Ok((files, Log::default(), Some(why))),
-        };
-        let taken = log.append(&bytes[..corruption::valid_epoch_prefix_len(&bytes, log.start())]);
-        log.mark_unchanged();
-        let (whole, offset) = (log.bytes().len(), log.end().offset);
-        if offset < synced_to || whole < bytes.len() && !corruption::is_torn(&bytes, whole, offset)
-        {
-            let why = taken.err().map_or("no complete batch follows".to_owned(), String::from);
-            let why =
-                format!("{}: corrupt at offset {offset}, byte {whole}: {why}", path.display());
-            return Ok((files, log, Some(why)));
+        let content = read(&path).await?;
+        let bytes = content.as_ref().map_or(0, Vec::len);
+        let files = Self { dir, file, base, bytes, _lock: lock };
+        let (log, corruption) = decode(&path, snapshot, content, synced_to);
+        if corruption.is_some() {
+            return Ok((files, log, corruption));
         }
         // A killed process may have left a write without an fsync, and the whole log is treated as
         // durable from here on.
         files.file.sync(false).await.map_err(|error| file_error(&path, "sync", &error))?;
         files.delete_stale_files()?;
         Ok((files, log, None))
+    }
+
+    /// Loads the log as `open` does, but without a lock or a write.
+    ///
+    /// # Errors
+    /// A disk operation failed.
+    pub(crate) async fn examine(
+        dir: &Path,
+        synced_to: i64,
+    ) -> Result<(Log, Option<String>), QuorumError> {
+        let dir = dir.join(LOG_DIR);
+        let (base, snapshot) =
+            if dir.exists() { read_newest_snapshot(&dir).await? } else { (0, Ok(None)) };
+        let path = log_path(&dir, base);
+        let content = if path.exists() { read(&path).await? } else { Ok(Vec::new()) };
+        Ok(decode(&path, snapshot, content, synced_to))
     }
 
     /// Replaces the log and its snapshot with an empty log.
@@ -257,6 +249,49 @@ impl Files {
         (self.base, self.bytes) = (snapshot.end.offset, bytes.len());
         self.delete_stale_files()
     }
+}
+
+/// The snapshot with which a log starts, if it has one. The error reports corruption.
+type Start = Result<Option<Rc<Snapshot>>, String>;
+
+/// Returns the base offset of the newest log file, and its snapshot.
+async fn read_newest_snapshot(dir: &Path) -> Result<(i64, Start), QuorumError> {
+    let names = fs::list(dir).map_err(|error| file_error(dir, "list", &error))?;
+    let bases = names.iter().filter_map(|name| name.strip_suffix(".log")?.parse::<i64>().ok());
+    let base = bases.max().unwrap_or(0);
+    let ends = names.iter().filter_map(|name| snapshot_end(name));
+    let snapshot = match ends.filter(|end| end.offset == base && base > 0).max() {
+        Some(end) => read_snapshot(dir, end).await?.map(|read| Some(Rc::new(read))),
+        None if base > 0 => Err(format!(
+            "{}: the log starts at offset {base}, and the snapshot of the earlier records is \
+                 missing",
+            dir.display()
+        )),
+        None => Ok(None),
+    };
+    Ok((base, snapshot))
+}
+
+/// Returns the valid prefix of the log file at `path`, and a description of any corruption.
+fn decode(
+    path: &Path,
+    snapshot: Start,
+    content: Result<Vec<u8>, String>,
+    synced_to: i64,
+) -> (Log, Option<String>) {
+    let (mut log, bytes) = match (content, snapshot) {
+        (Ok(bytes), Ok(snapshot)) => (Log::from_snapshot(snapshot), bytes),
+        (Err(why), _) | (_, Err(why)) => return (Log::default(), Some(why)),
+    };
+    let taken = log.append(&bytes[..corruption::valid_epoch_prefix_len(&bytes, log.start())]);
+    log.mark_unchanged();
+    let (whole, offset) = (log.bytes().len(), log.end().offset);
+    if offset < synced_to || whole < bytes.len() && !corruption::is_torn(&bytes, whole, offset) {
+        let why = taken.err().map_or("no complete batch follows".to_owned(), String::from);
+        let why = format!("{}: corrupt at offset {offset}, byte {whole}: {why}", path.display());
+        return (log, Some(why));
+    }
+    (log, None)
 }
 
 /// Whether a file has exactly these bytes. It bypasses the page cache, which would hide a bad disk.

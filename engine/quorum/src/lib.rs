@@ -38,6 +38,7 @@ pub use election_state::has_log_in;
 pub use error::QuorumError;
 pub use force_recovery::Survivor;
 pub use node::{Handle, LogLine, ServedListener, Settings};
+pub use opening::{Examined, examine};
 pub use reports::Report;
 pub use serve::{SERVED, run};
 pub use status::{DeniedRequests, Refusals, Status};

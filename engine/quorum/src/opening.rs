@@ -4,6 +4,7 @@
 //! A voter that lost records or its vote must not vote under its old identity. It takes a new
 //! directory id, replicates the log, and replaces its old voter entry (`voter_registration`).
 
+use crate::bootstrap;
 use crate::discovery::{self, Found};
 use crate::election_state::{self, NodeIdentity, Read};
 use crate::error::QuorumError;
@@ -11,6 +12,8 @@ use crate::files::Files;
 use crate::log::Log;
 use crate::node::{Handle, Settings, now_ms};
 use crate::voters::VoterAt;
+use metadata::security::SecurityMetadata;
+use model::text::shell_quoted;
 use runtime::timer;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -48,21 +51,9 @@ pub(crate) async fn open(
         }
         (Read::Known(known), Some(why)) => (Some(known), why),
         (Read::Corrupt(why, _), _) => (None, why),
-        (Read::Missing, Some(why)) => {
-            return Err(QuorumError::Configuration(format!(
-                "{why}; these files were not written by a Weir controller and are unchanged; use \
-                 an empty metadata.log.dir"
-            )));
-        }
+        (Read::Missing, Some(why)) => return Err(of_another_program(&why)),
     };
-    let others = other_controllers(settings, known.as_ref(), &log);
-    if others.is_empty() {
-        return Err(QuorumError::Corrupt(format!(
-            "{why}; no other controller has a replica, and nothing was changed; `weir \
-             recover-quorum {}` reports what can be recovered",
-            settings.dir.display()
-        )));
-    }
+    let others = replicas(settings, known.as_ref(), &log, &why)?;
     let own = known.map(|known| known.cluster_id).or_else(|| settings.member_of.clone());
     let Some(found) = wait_for_active_controller(settings, handle, others, own, &why).await else {
         return Ok(None);
@@ -81,6 +72,63 @@ pub(crate) async fn open(
     election_state::write(&settings.dir, &identity).await?;
     files.clear().await?;
     Ok(Some((identity, files, Log::default())))
+}
+
+/// What a start would find in the metadata log's directory.
+#[derive(Default)]
+pub struct Examined {
+    /// The ACLs and users in the metadata log.
+    pub secured: SecurityMetadata,
+    /// The corruption because of which the start would replicate the log from other controllers.
+    pub corruption: Option<String>,
+}
+
+/// Applies the checks of a start that need no other controller, without a lock or a write.
+///
+/// # Errors
+/// The reason for which the controller would fail.
+pub async fn examine(settings: &Settings) -> Result<Examined, QuorumError> {
+    let read = election_state::read(&settings.dir, settings.node_id).await?;
+    let known = if let Read::Known(known) = &read { Some(known) } else { None };
+    let (log, corruption) =
+        Files::examine(&settings.dir, known.map_or(0, |known| known.synced_to)).await?;
+    let why = match (&read, corruption) {
+        (Read::Missing, Some(why)) => return Err(of_another_program(&why)),
+        (Read::Corrupt(why, _), _) => why.clone(),
+        (Read::Known(_), Some(why)) => why,
+        (_, None) => {
+            bootstrap::check_alone(settings, known.map_or("", |known| &known.cluster_id))?;
+            let secured = SecurityMetadata::clone(&log.state_at(i64::MAX)?.secured);
+            return Ok(Examined { secured, corruption: None });
+        }
+    };
+    replicas(settings, known, &log, &why)?;
+    Ok(Examined { corruption: Some(why), ..Examined::default() })
+}
+
+fn of_another_program(why: &str) -> QuorumError {
+    QuorumError::Configuration(format!(
+        "{why}; these files were not written by a Weir controller and are unchanged; use an empty \
+         metadata.log.dir"
+    ))
+}
+
+/// The controllers from which a corrupt log can be replicated. There is at least one.
+fn replicas(
+    settings: &Settings,
+    known: Option<&NodeIdentity>,
+    log: &Log,
+    why: &str,
+) -> Result<BTreeSet<String>, QuorumError> {
+    let others = other_controllers(settings, known, log);
+    if others.is_empty() {
+        return Err(QuorumError::Corrupt(format!(
+            "{why}; no other controller has a replica, and nothing was changed; `weir \
+             recover-quorum {}` reports what can be recovered",
+            shell_quoted(&settings.dir.to_string_lossy())
+        )));
+    }
+    Ok(others)
 }
 
 /// Records that the log ends in an invalid write, before that write is truncated.

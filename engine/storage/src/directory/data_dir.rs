@@ -61,16 +61,9 @@ impl DataDir {
         if !locked.is_empty() && known().next().is_none() {
             Self::check_failed_are_new(&failed)?;
         }
-        let cluster_id = known().next().map_or_else(random_id, |superblock| superblock.cluster_id);
-        if let Some((path, _)) = locked.iter().find(|(_, (_, stored, _))| {
-            stored.as_ref().is_some_and(|stored| stored.cluster_id != cluster_id)
-        }) {
-            return Err(StorageError::Unusable(format!(
-                "{}: the directory belongs to another cluster than the first one; list only \
-                 directories of one cluster in log.dirs",
-                path.display()
-            )));
-        }
+        let stored =
+            locked.iter().filter_map(|(path, (_, stored, _))| Some((&***path, stored.as_ref()?)));
+        let cluster_id = Self::shared_cluster_id(stored)?.unwrap_or_else(random_id);
         let incarnation = known().map(|superblock| superblock.incarnation).max().unwrap_or(0) + 1;
         let latest_ms = known().map(|stored| stored.upgraded_ms).max().unwrap_or(-1);
         let upgraded_ms = match known().any(|stored| stored.upgraded_ms == 0) {
@@ -110,6 +103,21 @@ impl DataDir {
             "each directory was opened or has failed"
         );
         Ok((opened, failed))
+    }
+
+    /// The cluster id that all of these superblocks have, or `None` if there is none.
+    pub(super) fn shared_cluster_id<'d>(
+        mut stored: impl Iterator<Item = (&'d Path, &'d Superblock)>,
+    ) -> Result<Option<TopicId>, StorageError> {
+        let first = stored.next().map(|(_, superblock)| superblock.cluster_id);
+        match stored.find(|(_, superblock)| Some(superblock.cluster_id) != first) {
+            None => Ok(first),
+            Some((path, _)) => Err(StorageError::Unusable(format!(
+                "{}: the directory belongs to another cluster than the first one; list only \
+                 directories of one cluster in log.dirs",
+                path.display()
+            ))),
+        }
     }
 
     /// Checks that no directory in `failed` can have a superblock. Otherwise the new directories
@@ -310,25 +318,28 @@ impl DataDir {
         has("__cluster_metadata-0") && !has(crate::directory::notes::MEMBER_OF) && is_empty
     }
 
+    /// Whether an entry of a log directory with this name holds the broker's data.
+    #[must_use]
+    pub fn is_own_file(name: &str) -> bool {
+        let own = [
+            "partitions",
+            "journal",
+            "deleted",
+            "quarantine",
+            "lock",
+            "memory",
+            "memory-before",
+            "memory-runs",
+        ];
+        own.contains(&name)
+            || ["superblock.", "catalog.", "reserve"].iter().any(|own| name.starts_with(own))
+    }
+
     /// The name of another program's file in a directory that has no superblock. Weir must not mix
     /// its data with such files. A directory that cannot be listed is reported later, when it is
     /// opened.
     fn foreign_file(path: &Path) -> Option<String> {
         let names = fs::list(path).ok()?;
-        let is_ours = |name: &str| {
-            let own = [
-                "partitions",
-                "journal",
-                "deleted",
-                "quarantine",
-                "lock",
-                "memory",
-                "memory-before",
-                "memory-runs",
-            ];
-            own.contains(&name)
-                || ["superblock.", "catalog.", "reserve"].iter().any(|own| name.starts_with(own))
-        };
         if names.iter().any(|name| name.starts_with("superblock.")) {
             return None;
         }
@@ -340,7 +351,7 @@ impl DataDir {
         }
         // `lost+found` and hidden files do not count as data.
         let is_nothing = |name: &str| name == "lost+found" || name.starts_with('.');
-        names.into_iter().find(|name| !is_ours(name) && !is_nothing(name))
+        names.into_iter().find(|name| !Self::is_own_file(name) && !is_nothing(name))
     }
 
     /// Checks that a directory without a superblock is really new: it has no partitions and no

@@ -191,6 +191,39 @@ pub async fn find_within(
     Ok(found)
 }
 
+/// What a start would find in the log directories.
+pub struct Examined {
+    /// The usable directories. There is at least one.
+    pub dirs: Vec<PathBuf>,
+    /// The cluster id in their superblocks, unless all of them are new.
+    pub cluster_id: Option<TopicId>,
+    /// The merged catalog.
+    pub catalog: Catalog,
+}
+
+/// Applies the checks of `find` without a lock or a write, and without replaying the journals.
+///
+/// # Errors
+/// The reason for which `find` would fail.
+pub async fn examine(paths: &[PathBuf], node_id: BrokerId) -> Result<Examined, StorageError> {
+    let (mut usable, mut failed) = (Vec::new(), Vec::new());
+    for path in paths {
+        match DataDir::examine(path, node_id).await {
+            Ok(stored) => usable.push((path.as_path(), stored)),
+            Err(error @ StorageError::Unusable(_)) => return Err(error),
+            Err(error) => failed.push((path.clone(), error)),
+        }
+    }
+    let stored = usable.iter().filter_map(|(path, stored)| Some((*path, stored.as_ref()?)));
+    let cluster_id = DataDir::shared_cluster_id(stored)?;
+    let dirs: Vec<&Path> = usable.iter().map(|(path, _)| *path).collect();
+    let mut names =
+        dirs.iter().flat_map(|dir| runtime::fs::list(&dir.join("partitions"))).flatten();
+    let has_partitions = names.any(|name| TopicPartition::parse(&name).is_some());
+    let catalog = merge_catalogs(&dirs, has_partitions, &failed).await?.catalog;
+    Ok(Examined { dirs: dirs.into_iter().map(Path::to_owned).collect(), cluster_id, catalog })
+}
+
 /// Determines which segments an older release wrote, before recovery or an append changes them.
 async fn load_upgrade(dirs: &mut [FoundDir], listed: &[Vec<TopicPartition>]) {
     assert_eq!(dirs.len(), listed.len(), "each directory was listed");
@@ -250,15 +283,24 @@ async fn load_catalog(
             _ => at += 1,
         }
     }
-    if dirs.is_empty() {
+    let paths: Vec<&Path> = dirs.iter().map(|found| found.dir.path()).collect();
+    merge_catalogs(&paths, listed.iter().any(|partitions| !partitions.is_empty()), failed).await
+}
+
+/// Loads the catalog of the usable log directories, and checks that it accounts for their data.
+async fn merge_catalogs(
+    paths: &[&Path],
+    has_partitions: bool,
+    failed: &[(PathBuf, StorageError)],
+) -> Result<LoadedCatalog, StorageError> {
+    if paths.is_empty() {
         return Err(failed.first().expect("there is at least one directory").1.clone());
     }
-    let paths: Vec<&Path> = dirs.iter().map(|found| found.dir.path()).collect();
-    let loaded = Catalog::load_all(&paths).await?;
+    let loaded = Catalog::load_all(paths).await?;
     if loaded.catalog.generation == 0 {
         DataDir::check_failed_are_new(failed)?;
     }
-    if loaded.catalog.generation == 0 && listed.iter().any(|partitions| !partitions.is_empty()) {
+    if loaded.catalog.generation == 0 && has_partitions {
         return Err(StorageError::Unusable(format!(
             "{}: the directory holds partitions, but no copy of the catalog is readable; restore \
              catalog.0 from a backup",

@@ -26,6 +26,17 @@ pub const CONFIGURED_MIN_ISR: &str = "configured-min-isr";
 /// that a restart does not create a deleted one again.
 pub const INITIAL_USERS_CREATED: &str = "initial-users-created";
 
+/// The names of these files.
+pub const ALL: [&str; 7] = [
+    COPY_OF,
+    MEMBER_OF,
+    CLUSTER_ID,
+    STOPPED_IN_EPOCH,
+    METADATA_SEEN,
+    CONFIGURED_MIN_ISR,
+    INITIAL_USERS_CREATED,
+];
+
 /// Reads the small text file named `note` from the log directories. It is enough that one directory
 /// has it, because the others may be new.
 ///
