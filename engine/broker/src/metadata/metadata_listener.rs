@@ -8,6 +8,7 @@ use crate::error::BrokerError;
 use crate::metadata::{broker_settings, catalog_delta};
 use crate::remote_storage::topic_deletion;
 use crate::replication::checkpoint;
+use crate::shard::node::check_enforces;
 use crate::shard::shard::Shard;
 use client::{ClientError, ErrorKind};
 use client::{Connection, Fetcher, fetch_snapshot};
@@ -232,7 +233,7 @@ impl MetadataListener {
         if me.is_none_or(|me| me.epoch != node.broker_epoch()) {
             return Ok(());
         }
-        node.check_enforces(&cluster.secured).map_err(Failure::Fatal)?;
+        check_enforces(&node.config, &cluster.secured).map_err(Failure::Fatal)?;
         let (set, before) = (&node.config.set, self.shard.image());
         let last = self.log.applied() - 1;
         let mut slice = Slice::begin();

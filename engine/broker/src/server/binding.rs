@@ -19,7 +19,9 @@ const PORT_WAIT: Duration = Duration::from_secs(1);
 /// killed process's io_uring with a delay, which is much longer on a busy host.
 const PORT_WAIT_AFTER_CRASH: Duration = Duration::from_secs(30);
 
-fn cannot_listen(address: SocketAddr, setting: &str, error: &std::io::Error) -> String {
+/// The text, in the form `CAUSE; REMEDY`, for an address from `setting` that cannot be bound.
+#[must_use]
+pub fn cannot_listen(address: SocketAddr, setting: &str, error: &std::io::Error) -> String {
     let do_what = match error.kind() {
         ErrorKind::AddrInUse => "stop the process that uses this port, or choose another port",
         ErrorKind::AddrNotAvailable => "choose an address of this machine",
@@ -87,31 +89,30 @@ fn advertised_count(config: &Config, shards: usize) -> Result<usize, String> {
     })
 }
 
-/// Binds an exclusive port for each advertised shard: the configured port for the first, and the
-/// following ports for the others.
-async fn own_ports(
-    setting: &ListenerSetting,
-    shards: usize,
+/// The addresses that a listener binds, each with the setting that it follows from. The first
+/// advertised shard has the configured port, and the others have the following ports.
+///
+/// # Errors
+/// There are too few ports or broker IDs for the shards.
+pub fn ports_of(
     config: &Config,
-) -> Result<Vec<Listener>, String> {
-    let mut own = Vec::new();
-    for shard in 0..shards {
-        let mut address = setting.address;
-        if address.port() > 0 {
-            let port =
-                u16::try_from(shard).ok().and_then(|shard| address.port().checked_add(shard));
-            let port = port.ok_or_else(|| {
-                format!(
-                    "listeners: weir.shards.as.brokers needs {shards} consecutive ports from \
-                     {address}; choose a lower port"
-                )
-            })?;
-            address.set_port(port);
+    listener: &ListenerSetting,
+    shards: usize,
+) -> Result<Vec<(SocketAddr, &'static str)>, String> {
+    let (count, first) = (advertised_count(config, shards)?, listener.address);
+    let of_shard = |shard: usize| {
+        let mut address = first;
+        if first.port() > 0 {
+            address.set_port(first.port().checked_add(u16::try_from(shard).ok()?)?);
         }
-        let setting = if shard == 0 { "listeners" } else { "weir.shards.as.brokers" };
-        own.push(bind_alone(address, setting, config).await?);
-    }
-    Ok(own)
+        Some((address, if shard == 0 { "listeners" } else { "weir.shards.as.brokers" }))
+    };
+    (0..count).map(of_shard).collect::<Option<_>>().ok_or_else(|| {
+        format!(
+            "listeners: weir.shards.as.brokers needs {count} consecutive ports from {first}; choose \
+             a lower port"
+        )
+    })
 }
 
 /// Derives a listener's advertised endpoints. `ports` has one address per advertised broker.
@@ -168,12 +169,15 @@ pub(super) struct Bound {
 pub(super) type BoundController = (Listener, quorum::ServedListener);
 
 pub(super) async fn bind_all(config: &Config, shards: usize) -> Result<Bound, String> {
-    let count = advertised_count(config, shards)?;
     // The ports are first bound without SO_REUSEPORT, so that another program on a port causes an
     // error instead of sharing it.
     let mut probes = Vec::new();
     for listener in &config.listeners {
-        probes.push(own_ports(listener, count, config).await?);
+        let mut own = Vec::new();
+        for (address, setting) in ports_of(config, listener, shards)? {
+            own.push(bind_alone(address, setting, config).await?);
+        }
+        probes.push(own);
     }
     let addresses = probes.iter().map(|own| addresses_of(own)).collect::<Result<Vec<_>, _>>()?;
     let controller = bind_controller(config).await?;

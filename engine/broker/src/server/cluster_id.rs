@@ -1,7 +1,7 @@
 //! Applies `weir.cluster.id`: it names a new cluster, and data of another cluster is refused.
 
-use crate::server::startup_checks::Owner;
 use config::Config;
+use model::TopicId;
 use std::path::Path;
 use storage::directory::data_dirs::Found;
 use storage::directory::notes::{self, CLUSTER_ID, MEMBER_OF};
@@ -28,20 +28,29 @@ pub(super) async fn check_unopened(config: &Config) -> Result<(), String> {
     Ok(())
 }
 
+/// Refuses a configured id that would replace the random one, on which clients may have relied.
+pub(super) async fn check_kept(
+    config: &Config,
+    dirs: &[&Path],
+    random: TopicId,
+) -> Result<(), String> {
+    let Some(wanted) = &config.cluster_id else { return Ok(()) };
+    let noted = notes::noted(dirs, CLUSTER_ID).await.map_err(|error| error.to_string())?;
+    match noted.is_some() || *wanted == random.to_string() {
+        true => Ok(()),
+        false => Err(mismatch(dirs[0], &random.to_string(), wanted)),
+    }
+}
+
 /// The id of this broker while it is standalone, and of a cluster that starts with it.
 ///
 /// The superblock has a random id of 16 bytes. A configured id is any text, so a standalone broker
-/// records it in a file of its own, and only while no client can have relied on the random one.
-pub(super) async fn own(config: &Config, found: &Found, owner: &Owner) -> Result<String, String> {
+/// records it in a file of its own.
+pub(super) async fn own(config: &Config, found: &Found) -> Result<String, String> {
     let dirs: Vec<&Path> = found.dirs.iter().map(|found| found.dir.path()).collect();
     let noted = notes::noted(&dirs, CLUSTER_ID).await.map_err(|error| error.to_string())?;
-    let random = found.dirs[0].dir.superblock().cluster_id.to_string();
-    let is_unused = owner.member_of.is_some() || found.catalog.topics.is_empty();
-    let id = match (&config.cluster_id, &noted) {
-        (Some(wanted), None) if is_unused || *wanted == random => wanted.clone(),
-        (Some(wanted), None) => return Err(mismatch(dirs[0], &random, wanted)),
-        (_, Some(noted)) => noted.clone(),
-        (None, None) => return Ok(random),
+    let Some(id) = noted.clone().or_else(|| config.cluster_id.clone()) else {
+        return Ok(found.dirs[0].dir.superblock().cluster_id.to_string());
     };
     let has_new_directory = found.dirs.iter().any(|found| found.dir.is_new());
     if config.member.is_none() && (noted.is_none() || has_new_directory) {

@@ -26,7 +26,7 @@ pub(crate) struct EmbeddedController {
     thread: RunningThread,
 }
 
-fn settings(
+pub(super) fn settings(
     config: &Config,
     here: &ControllerConfig,
     listeners: Vec<ServedListener>,

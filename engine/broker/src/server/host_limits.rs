@@ -3,16 +3,17 @@
 //! Everything that can refuse a start is checked here, before any log directory is changed.
 
 use crate::network::open_files::LIMIT_IS_LOW;
+use crate::server::access::{self, Unwritable};
+use crate::server::reachability;
 use crate::server::scaling::Utilization;
 use crate::server::sizing::{self, Fitted, Host};
+use crate::server::startup_checks::locate_metadata_log;
 use config::logging::{self, info, warning};
 use config::{Config, TailShared};
 use runtime::io_backend::{self, IoChoice};
 use runtime::threads::Threads;
-use runtime::volume::{self, Volume};
 use runtime::{Runtime, RuntimeError, process, thread, topology};
-use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use storage::directory::data_dir::DataDir;
@@ -22,6 +23,9 @@ const MEMORY_DIR: &str = "/dev/shm";
 /// If the host's memory is below this size, the broker spends some CPU time to return freed memory
 /// to the system at once.
 const SCARCE_MEMORY_BYTES: usize = 512 * 1024 * 1024;
+/// A start examines the owner of at most this many files in each directory, so that a large one does
+/// not delay it. `weir doctor` examines all of them.
+const EXAMINED_FILES_MAX: usize = 10_000;
 pub(crate) const CONTROLLER_THREAD: &str = "weir-controller";
 pub(crate) const METRICS_THREAD: &str = "weir-metrics";
 pub(crate) const OAUTH_THREAD: &str = "weir-oauth";
@@ -59,6 +63,7 @@ impl HostResources {
         if !is_broker {
             config.shards = 1;
         }
+        locate_metadata_log(config);
         let host = host_with(volumes_of(config)?);
         let Fitted { shards, pins_threads, warnings } = sizing::fit(config, &host)?;
         if host.memory_bytes < SCARCE_MEMORY_BYTES {
@@ -67,12 +72,7 @@ impl HostResources {
         let cpus = if pins_threads && is_broker { cpus_for(shards) } else { Vec::new() };
         let cpu_of = |shard: usize| cpus.get(shard % cpus.len().max(1)).copied();
         cpu_of(0).into_iter().for_each(thread::pin_current);
-        let mut names: Vec<_> = (1..shards).map(|one| (shard_thread(one), cpu_of(one))).collect();
-        names.extend(config.controller.as_ref().map(|_| (CONTROLLER_THREAD.to_owned(), None)));
-        names.extend(config.metrics_listen.map(|_| (METRICS_THREAD.to_owned(), None)));
-        names.extend(config.uses_oauth().then(|| (OAUTH_THREAD.to_owned(), None)));
-        io_backend::choose(config.io);
-        let reserved = Threads::reserve(&names);
+        let reserved = reserve_threads(config, shards, cpu_of);
         let (runtime, threads) = reserved.map_err(|error| explain(&error, config.io, shards))?;
         let checked = runtime.block_on(check_directories(config));
         checked.expect("only a simulated runtime stops")?;
@@ -88,6 +88,7 @@ impl HostResources {
             );
         }
         config.warnings.iter().for_each(|text| warning!("{text}"));
+        warn_of_files_and_listeners(config);
         if open_files < LIMIT_IS_LOW {
             warning!(
                 "The open file limit is low. Logs may use half of it, and additional partitions \
@@ -113,9 +114,40 @@ impl HostResources {
     }
 }
 
+/// Starts the threads of a node, and the calling thread's runtime.
+pub(super) fn reserve_threads(
+    config: &Config,
+    shards: usize,
+    cpu_of: impl Fn(usize) -> Option<usize>,
+) -> Result<(Runtime, Threads), RuntimeError> {
+    let mut names: Vec<_> = (1..shards).map(|one| (shard_thread(one), cpu_of(one))).collect();
+    names.extend(config.controller.as_ref().map(|_| (CONTROLLER_THREAD.to_owned(), None)));
+    names.extend(config.metrics_listen.map(|_| (METRICS_THREAD.to_owned(), None)));
+    names.extend(config.uses_oauth().then(|| (OAUTH_THREAD.to_owned(), None)));
+    io_backend::choose(config.io);
+    Threads::reserve(&names)
+}
+
+/// Logs the problems with which a node can start, but perhaps not serve.
+fn warn_of_files_and_listeners(config: &Config) {
+    let log_dirs = config.data_dirs.iter();
+    let metadata_dir = config.controller.iter().map(|here| &here.dir);
+    for dir in log_dirs.chain(metadata_dir).collect::<BTreeSet<_>>() {
+        if let Err(why) = access::check_files(config, dir, EXAMINED_FILES_MAX) {
+            warning!("The node cannot use some of its files: {why}.");
+        }
+    }
+    for (listener, _) in config.served_listeners() {
+        if let Some(problem) = reachability::check_loopback(config, listener) {
+            warning!("The {}.", problem.message);
+        }
+    }
+}
+
 /// Refuses the data of another program or cluster before anything is logged, so that the cause is
 /// the only line of output.
-async fn check_directories(config: &Config) -> Result<(), String> {
+pub(super) async fn check_directories(config: &Config) -> Result<(), String> {
+    access::check_distinct(config)?;
     for dir in config.data_dirs.iter().filter(|_| config.is_broker()) {
         DataDir::check_not_foreign(dir).map_err(|error| error.to_string())?;
     }
@@ -156,36 +188,24 @@ pub(super) fn volumes_of(config: &Config) -> Result<Vec<(u64, usize)>, String> {
     let metadata_dir = config.controller.as_ref().map(|here| (&here.dir, false));
     let (mut volumes, mut read_only) = (BTreeMap::new(), 0);
     for (dir, is_log_dir) in log_dirs.chain(metadata_dir) {
-        let Some(Volume { existing, device, total_bytes, writable }) = Volume::of(dir) else {
-            continue;
-        };
-        let (dir, existing) = (dir.display(), existing.display());
-        let setting = if is_log_dir { "--log.dirs" } else { "--metadata.log.dir" };
-        match writable.map_err(|error| (error.kind(), error)) {
-            Err((ErrorKind::PermissionDenied, error)) => {
-                let user = volume::user_id();
-                return Err(format!(
-                    "{dir}: cannot be written by user {user}: {error}; run `chown {user} {existing}` \
-                     and make it writable, or choose another {setting}"
-                ));
-            }
-            Err((ErrorKind::ReadOnlyFilesystem, _)) if is_log_dir => {
+        match access::check_directory(config, dir) {
+            Err(Unwritable::Refused(why)) => return Err(why),
+            Err(Unwritable::ReadOnly(why)) if is_log_dir => {
                 read_only += 1;
                 if read_only == config.data_dirs.len() {
-                    return Err(format!(
-                        "{dir}: cannot be written, because its file system is read-only; mount a \
-                         writable volume there, or choose another {setting}"
-                    ));
+                    return Err(why);
                 }
             }
-            _ if is_log_dir => volumes.entry(device).or_insert((total_bytes, 0)).1 += 1,
+            Ok(Some(volume)) if is_log_dir => {
+                volumes.entry(volume.device).or_insert((volume.total_bytes, 0)).1 += 1;
+            }
             _ => {}
         }
     }
     Ok(volumes.into_values().collect())
 }
 
-fn explain(error: &RuntimeError, choice: IoChoice, shards: usize) -> String {
+pub(super) fn explain(error: &RuntimeError, choice: IoChoice, shards: usize) -> String {
     match error {
         RuntimeError::UringDenied(_) => {
             format!("weir.io={}, but {error}, or set weir.io=auto to use epoll", choice.name())

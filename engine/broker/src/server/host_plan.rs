@@ -1,10 +1,10 @@
 //! Predicts how a start would size a node on this machine, for `weir doctor`.
 
 use crate::network::open_files::LIMIT_IS_LOW;
-use crate::server::host_limits::{host_with, memory_dir_of, volumes_of};
+use crate::server::host_limits::{explain, host_with, memory_dir_of, reserve_threads, volumes_of};
 use crate::server::sizing::{self, Fitted};
 use config::Config;
-use runtime::process;
+use runtime::{RuntimeError, process};
 use std::path::PathBuf;
 
 /// The limits of this machine, and what a node derives from them.
@@ -60,6 +60,18 @@ impl HostPlan {
             open_files: process::raise_open_files(),
             warnings,
         })
+    }
+
+    /// Starts the node's threads as its start would, and ends them. The calling thread must have no
+    /// runtime. A denial of io_uring is not an error here, because it does not depend on a limit.
+    ///
+    /// # Errors
+    /// A limit on threads, open files or locked memory is too low.
+    pub fn try_threads(&self, config: &Config) -> Result<(), String> {
+        match reserve_threads(config, self.shards, |_| None) {
+            Ok(_) | Err(RuntimeError::UringDenied(_)) => Ok(()),
+            Err(error) => Err(explain(&error, config.io, self.shards)),
+        }
     }
 
     /// Whether a start would warn about the open file limit.

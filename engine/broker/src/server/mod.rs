@@ -1,6 +1,7 @@
 //! The top layer: startup, listeners, connections and shutdown.
 
 mod acceptor;
+pub mod access;
 mod binding;
 mod close_reason;
 mod cluster_conversion;
@@ -8,6 +9,7 @@ mod cluster_id;
 mod connection;
 mod controller_metrics;
 mod embedded_controller;
+mod examination;
 mod handovers;
 mod host_limits;
 mod host_plan;
@@ -19,6 +21,7 @@ mod lost_tail;
 mod monitor;
 mod oauth_refresh;
 mod pipeline;
+pub mod reachability;
 mod reload;
 mod revocation;
 mod run;
@@ -29,8 +32,9 @@ mod startup_checks;
 mod steering;
 mod throttling;
 
+pub use binding::{cannot_listen, ports_of};
+pub use examination::examine_data;
 pub use host_limits::HostResources;
 pub use host_plan::HostPlan;
 pub use run::{LocalFuture, Ready, run, serve};
 pub use scaling::Utilization;
-pub use startup_checks::check_role;

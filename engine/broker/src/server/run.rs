@@ -42,7 +42,7 @@ use crate::server::oauth_refresh::OauthRefresh;
 use crate::server::reload::{self, TlsUsers};
 use crate::server::scaling::{Scaling, Utilization};
 use crate::server::startup_checks::{
-    Owner, check_owner, log_previous_tail_cache, log_recovery_results,
+    Owner, Stored, check_stored, locate_metadata_log, log_previous_tail_cache, log_recovery_results,
 };
 use crate::shadow;
 use crate::shard::disk_space;
@@ -120,13 +120,8 @@ async fn serve_until(
     stop: LocalFuture<'_, ()>,
     ready: Ready<'_>,
 ) -> Result<(), String> {
+    locate_metadata_log(&mut config);
     if let Some(here) = &mut config.controller {
-        // The order of `log.dirs` may have changed since the metadata log was created.
-        if config.set.get("metadata.log.dir").is_none_or(|dir| dir.is_empty())
-            && let Some(dir) = config.data_dirs.iter().find(|dir| quorum::has_log_in(dir))
-        {
-            here.dir.clone_from(dir);
-        }
         here.connections_max = open_files::of_controller(resources.open_files);
         resources.open_files = resources.open_files.saturating_sub(here.connections_max as u64);
     }
@@ -680,8 +675,10 @@ async fn open_directories(config: &Config) -> Result<(Found, Owner, String), Str
     let found = find_within(&config.data_dirs, config.node_id, config.journal_read_bytes_max).await;
     let found = found.map_err(|error| error.to_string())?;
     log_recovery_results(&found);
-    let owner = check_owner(config, &found).await?;
-    let id = cluster_id::own(config, &found, &owner).await?;
+    let dirs = found.dirs.iter().map(|found| found.dir.path()).collect();
+    let random_id = Some(found.dirs[0].dir.superblock().cluster_id);
+    let owner = check_stored(config, &Stored { dirs, catalog: &found.catalog, random_id }).await?;
+    let id = cluster_id::own(config, &found).await?;
     Ok((found, owner, id))
 }
 

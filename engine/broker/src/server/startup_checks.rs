@@ -1,9 +1,14 @@
-//! Checks at startup that the log directories match the node's role, and logs what recovery found.
+//! Checks at startup that the log directories match the node's settings, and logs what recovery found.
 
+use crate::server::cluster_id;
+use crate::shard::node::check_enforces;
 use config::Config;
 use config::logging::{error, info, warning};
+use metadata::standalone::StoredRecords;
+use model::TopicId;
 use std::path::Path;
 use storage::LeftTails;
+use storage::directory::catalog::Catalog;
 use storage::directory::data_dirs::{Found, FoundDir};
 use storage::directory::notes::{self, COPY_OF, INITIAL_USERS_CREATED, MEMBER_OF};
 
@@ -19,44 +24,65 @@ pub(crate) struct Owner {
     pub(crate) has_initial_users: bool,
 }
 
-/// Checks that log directories are used as before: by a broker of a cluster, or by a read-only copy
-/// of another cluster (`weir.shadow.of`).
-///
-/// # Errors
-/// The roles differ, or a file cannot be read. The text has the remedy.
-pub async fn check_role(config: &Config, dirs: &[&Path]) -> Result<(), String> {
-    let noted = async |note| notes::noted(dirs, note).await.map_err(|error| error.to_string());
-    let first = dirs.first().map(|dir| dir.display().to_string()).unwrap_or_default();
-    if let (Some(cluster_id), None) = (noted(MEMBER_OF).await?, &config.member) {
+/// What the usable log directories hold. A start has opened them, and `weir doctor` has not.
+pub(crate) struct Stored<'a> {
+    pub(crate) dirs: Vec<&'a Path>,
+    pub(crate) catalog: &'a Catalog,
+    /// The cluster id in the superblocks, if there are any.
+    pub(crate) random_id: Option<TopicId>,
+}
+
+/// Without `metadata.log.dir`, selects the log directory that already has the metadata log. The
+/// order of `log.dirs` may have changed since the log was created.
+pub(crate) fn locate_metadata_log(config: &mut Config) {
+    if let Some(here) = &mut config.controller
+        && config.set.get("metadata.log.dir").is_none_or(|dir| dir.is_empty())
+        && let Some(dir) = config.data_dirs.iter().find(|dir| quorum::has_log_in(dir))
+    {
+        here.dir.clone_from(dir);
+    }
+}
+
+/// Checks that a broker with these settings may use the log directories, and returns their owner.
+/// It changes nothing, so every such rule belongs here, where `weir doctor` applies it too.
+pub(crate) async fn check_stored(config: &Config, stored: &Stored<'_>) -> Result<Owner, String> {
+    let owner = check_owner(config, stored).await?;
+    let is_unused = owner.member_of.is_some() || stored.catalog.topics.is_empty();
+    if let Some(random) = stored.random_id.filter(|_| !is_unused) {
+        cluster_id::check_kept(config, &stored.dirs, random).await?;
+    }
+    if config.member.is_none() {
+        check_enforces(config, &StoredRecords::decode(&stored.catalog.secured)?.security)?;
+    }
+    Ok(owner)
+}
+
+/// Checks that the directories fit the configured role, and returns their owner. A missing or wrong
+/// setting must not make a shadow writable, turn existing topics into a shadow, or move data into
+/// or out of a cluster.
+async fn check_owner(config: &Config, found: &Stored<'_>) -> Result<Owner, String> {
+    let noted =
+        async |note| notes::noted(&found.dirs, note).await.map_err(|error| error.to_string());
+    let (known, member_of) = (noted(COPY_OF).await?, noted(MEMBER_OF).await?);
+    let first = found.dirs[0].display();
+    if let (Some(cluster_id), None) = (&member_of, &config.member) {
         return Err(format!(
             "{first} belongs to a broker of cluster {cluster_id}; set process.roles=broker and \
              controller.quorum.bootstrap.servers, or use another directory"
         ));
     }
-    if let (Some(cluster_id), None) = (noted(COPY_OF).await?, &config.shadow) {
+    if let (Some(cluster_id), None) = (&known, &config.shadow) {
         return Err(format!(
             "{first} is a shadow of cluster {cluster_id}, as its file {COPY_OF} records; set \
              weir.shadow.of to continue replicating, or run `weir promote` on all directories of \
              log.dirs to accept writes"
         ));
     }
-    Ok(())
-}
-
-/// Checks that the directories fit the configured role, and returns their owner. A missing or wrong
-/// setting must not make a shadow writable, turn existing topics into a shadow, or move data into
-/// or out of a cluster.
-pub(crate) async fn check_owner(config: &Config, found: &Found) -> Result<Owner, String> {
-    let dirs: Vec<&Path> = found.dirs.iter().map(|found| found.dir.path()).collect();
-    let noted = async |note| notes::noted(&dirs, note).await.map_err(|error| error.to_string());
-    let (known, member_of) = (noted(COPY_OF).await?, noted(MEMBER_OF).await?);
-    let first = dirs.first().map(|dir| dir.display().to_string()).unwrap_or_default();
-    check_role(config, &dirs).await?;
     let has_own = member_of.is_none() && !found.catalog.topics.is_empty();
     let begins = config.controller.as_ref().is_some_and(|here| here.is_sole);
     if config.member.is_some() && has_own && !begins {
         return Err(format!(
-            "{first} has topics of its own, which the controllers do not know. Set weir.standalone=true to \
+            "{first} has topics of its own, which the controllers do not know; set weir.standalone=true to \
              serve them as before, start a cluster from them (process.roles=broker,controller without \
              other controllers), or join with an empty directory"
         ));

@@ -251,24 +251,10 @@ impl Node {
         self.raised_epoch.store(to.0, Ordering::Relaxed);
     }
 
-    /// Checks that this broker can enforce the existing ACLs.
-    ///
-    /// # Errors
-    /// There are ACLs, but no authorizer is configured.
-    pub(crate) fn check_enforces(&self, secured: &SecurityMetadata) -> Result<(), String> {
-        let why = "there are ACLs, but without authorizer.class.name this broker would allow every \
-             operation; set it to StandardAuthorizer, and delete the ACLs first if you want to \
-             disable authorization";
-        (self.config.authorizer.is_some() || secured.acls.is_empty())
-            .then_some(())
-            .ok_or_else(|| why.to_owned())
-    }
-
     /// Builds the initial metadata image from the catalog.
     ///
     /// # Errors
-    /// The security records cannot be decoded or enforced. The broker must not serve clients
-    /// without them.
+    /// The security records cannot be decoded. The broker must not serve clients without them.
     pub(crate) fn first_image(&self, catalog: &Catalog) -> Result<Arc<MetadataImage>, String> {
         if self.is_in_cluster() {
             let Catalog { topics, local_partitions: here, .. } = catalog;
@@ -278,8 +264,20 @@ impl Node {
         }
         let (none, set) = (MetadataImage::default(), &self.config.set);
         let stored = StoredRecords::decode(&catalog.secured)?;
-        self.check_enforces(&stored.security)?;
         let Catalog { topics, groups, .. } = catalog;
         Ok(MetadataImage::new(topics, groups, &stored, set, self.alone(), &none))
     }
+}
+
+/// Checks that a node with this configuration can enforce the existing ACLs.
+///
+/// # Errors
+/// There are ACLs, but no authorizer is configured.
+pub(crate) fn check_enforces(config: &Config, secured: &SecurityMetadata) -> Result<(), String> {
+    let why = "there are ACLs, but without authorizer.class.name this broker would allow every \
+         operation; set it to StandardAuthorizer, and delete the ACLs first if you want to \
+         disable authorization";
+    (config.authorizer.is_some() || secured.acls.is_empty())
+        .then_some(())
+        .ok_or_else(|| why.to_owned())
 }

@@ -49,7 +49,7 @@ impl Report {
 }
 
 /// The names, sizes and modification times of everything in a directory.
-fn snapshot(dir: &Path) -> String {
+pub(crate) fn snapshot(dir: &Path) -> String {
     let listed =
         Command::new("du").args(["-ab", "--time", "--time-style=full-iso"]).arg(dir).output();
     String::from_utf8(listed.unwrap().stdout).unwrap()
@@ -292,13 +292,23 @@ fn doctor_support_bundle_has_the_report_settings_and_metrics_but_no_secret() {
 fn doctor_without_settings_checks_the_node_that_runs_in_its_directory() {
     let dir = temporary();
     let node = serve(Path::new("relative"), &["--from-env"]).current_dir(dir.path());
-    let _node = node.env("KAFKA_WEIR_DURABILITY", "os").start();
+    let node = node.env("KAFKA_WEIR_DURABILITY", "os").start();
     let args = ["doctor", "--format", "json", "--timeout", "60s"];
     let output = Command::new(WEIR).args(args).current_dir(dir.path()).output().unwrap();
     Report { code: output.status.code(), json: serde_json::from_slice(&output.stdout).unwrap() }
         .expect("ok", "settings.source", "running node")
         .expect("ok", "dir.contents", "relative")
         .expect("warn", "settings.unsafe", "weir.durability=os");
+    // The client's file and the bundle are relative to doctor's directory, and not to the node's.
+    let (own, pid) = (temporary(), node.pid().to_string());
+    std::fs::write(own.path().join("client"), "client.id=doctor\n").unwrap();
+    let both = ["--pid", &pid, "-b", &node.address, "--command-config=client", "--bundle=b.tgz"];
+    let output = Command::new(WEIR).args(args).args(both).current_dir(own.path()).output().unwrap();
+    Report { code: output.status.code(), json: serde_json::from_slice(&output.stdout).unwrap() }
+        .expect("warn", "settings.unsafe", "weir.durability=os")
+        .expect("ok", "cluster.broker", &node.address);
+    let files = unpack(own.path().join("b.tgz").to_str().unwrap());
+    assert!(files["weir-doctor/node/settings.properties"].contains("weir.durability=os"));
     Report::of(&["--pid", &std::process::id().to_string()]).expect(
         "fail",
         "settings.source",

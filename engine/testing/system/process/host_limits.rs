@@ -117,7 +117,6 @@ fn an_unwritable_log_dir_fails_startup_before_any_other_log_dir_is_changed() {
         let dirs = format!("{},{}", open.display(), second.display());
         let line = refusal(serve(Path::new(&dirs), &[]).launcher(launcher), &open);
         assert!(line.contains(&format!("cannot be written by user {user}")), "{line}");
-        assert!(line.contains(&format!("chown {user} {}`", closed.display())), "{line}");
     }
 }
 

@@ -25,6 +25,7 @@ mod credential_rotation;
 mod deleted_users;
 mod differential;
 mod doctor;
+mod doctor_agreement;
 mod environment;
 mod failed_directories;
 mod fetch;

@@ -19,13 +19,13 @@ use wire::messages::{MetadataRequest, MetadataResponse};
 type Connection = StreamOwned<ClientConnection, TcpStream>;
 
 /// A CA, and a directory with its certificate and the key of a node.
-struct Pki {
+pub(crate) struct Pki {
     dir: TemporaryDir,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Pki {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let (dir, pem) = (temporary(), params.self_signed(&key).unwrap().pem());
@@ -35,16 +35,16 @@ impl Pki {
         pki
     }
 
-    fn path(&self, name: &str) -> String {
+    pub(crate) fn path(&self, name: &str) -> String {
         self.dir.path().join(name).display().to_string()
     }
 
-    fn replace(&self, name: &str, text: &str) {
+    pub(crate) fn replace(&self, name: &str, text: &str) {
         std::fs::write(self.path("new"), text).unwrap();
         std::fs::rename(self.path("new"), self.path(name)).unwrap();
     }
 
-    fn issue(&self, serial: u64) -> String {
+    pub(crate) fn issue(&self, serial: u64) -> String {
         let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, serial.to_string());
         params.serial_number = Some(serial.into());
@@ -52,7 +52,7 @@ impl Pki {
         params.signed_by(&key, &self.issuer).unwrap().pem() + &key.serialize_pem()
     }
 
-    fn publish(&self, serials: &[u64], until_year: i32) {
+    pub(crate) fn publish(&self, serials: &[u64], until_year: i32) {
         self.publish_numbered(serials, until_year, 2);
     }
 

@@ -1,8 +1,9 @@
-//! Checks a log directory: its owner, contents, file system, direct I/O, sync time and free space.
+//! Checks a log directory: its owner, file system, direct I/O, sync time and free space.
 
 use super::check::{Check, FREE_PERCENT_MIN, Findings, Status, size};
 use super::{procfs, running};
-use broker::server::{HostPlan, check_role};
+use broker::server::HostPlan;
+use broker::server::access::{self, Unwritable};
 use config::Config;
 use runtime::disk_probe::DiskProbe;
 use runtime::volume::{self, Volume};
@@ -10,7 +11,6 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use storage::directory::data_dir::DataDir;
 use storage::directory::reserve::Reserve;
 
 /// The files that a running broker or controller keeps locked.
@@ -36,17 +36,9 @@ pub(super) fn running_node(dir: &Path) -> Option<u32> {
     LOCKS.iter().find_map(|lock| procfs::lock_holder(&dir.join(lock), &nodes))
 }
 
-pub(super) async fn check(config: &Config, dir: &Path, findings: &Findings) {
-    let is_dangling = dir.is_symlink() && !dir.exists();
-    let Some(volume) = Volume::of(dir).filter(|_| !is_dangling) else {
-        let value = format!("{}: the path is a file or a dangling link", dir.display());
-        return findings.add(Check::fail("dir.owner", value, "remove it, or choose another path"));
-    };
-    findings.add(owner(dir, &volume));
+pub(super) fn check(config: &Config, dir: &Path, findings: &Findings) {
+    let Some(volume) = Volume::of(dir) else { return };
     let holds_records = config.is_broker() && config.data_dirs.iter().any(|one| one == dir);
-    if holds_records {
-        findings.add(contents(config, dir).await);
-    }
     findings.add(file_system(dir, &volume.existing));
     let journal_bytes = if holds_records { missing_journal_bytes(config, dir) } else { 0 };
     findings.add(space(dir, &volume.existing, journal_bytes));
@@ -73,46 +65,21 @@ pub(super) async fn check(config: &Config, dir: &Path, findings: &Findings) {
     }
 }
 
-fn owner(dir: &Path, volume: &Volume) -> Check {
+pub(super) fn owner(config: &Config, dir: &Path) -> Check {
     let (name, user) = (dir.display(), volume::user_id());
-    // A single start as root leaves subdirectories that the usual user cannot write.
-    let inner =
-        ["partitions", "journal", "__cluster_metadata-0"].map(|one| Volume::of(&dir.join(one)));
-    for Volume { existing, writable, .. } in [volume].into_iter().chain(inner.iter().flatten()) {
-        let Err(error) = writable else { continue };
-        let remedy = match error.kind() {
-            ErrorKind::ReadOnlyFilesystem => "mount a writable volume there".to_owned(),
-            _ if dir.exists() => format!("run `chown -R {user} {name}`, and make it writable"),
-            _ => format!("create {name} for user {user}"),
-        };
-        let value = format!("{name}: user {user} cannot write {}: {error}", existing.display());
-        return Check::fail("dir.owner", value, &remedy);
-    }
-    let value = match std::fs::metadata(dir) {
-        Ok(found) => format!("{name}: owned by user {}, writable by user {user}", found.uid()),
-        Err(_) => format!("{name}: does not exist, and user {user} can create it"),
+    let checked = match access::check_directory(config, dir) {
+        Err(Unwritable::Refused(why) | Unwritable::ReadOnly(why)) => Err(why),
+        Ok(Some(Volume { writable: Ok(()), .. })) => access::check_files(config, dir, usize::MAX),
+        Ok(_) => Err(format!("{name}: the file system does not report the directory as writable")),
+    };
+    let value = match (checked, std::fs::metadata(dir)) {
+        (Err(why), _) => {
+            return Check::of_message(Status::Fail, "dir.owner", &why, "check the mount");
+        }
+        (_, Ok(found)) => format!("{name}: owned by user {}, writable by user {user}", found.uid()),
+        (_, Err(_)) => format!("{name}: does not exist, and user {user} can create it"),
     };
     Check::ok("dir.owner", value)
-}
-
-async fn contents(config: &Config, dir: &Path) -> Check {
-    let examined = async {
-        let found =
-            DataDir::examine(dir, config.node_id).await.map_err(|error| error.to_string())?;
-        check_role(config, &[dir]).await.map(|()| found)
-    };
-    let name = dir.display();
-    let value = match (examined.await, running_node(dir)) {
-        (Err(why), _) => {
-            return Check::of_message(Status::Fail, "dir.contents", &why, "check the disk");
-        }
-        (Ok(_), Some(pid)) => format!("{name}: in use by the running broker (process {pid})"),
-        (Ok(None), None) => format!("{name}: no data yet"),
-        (Ok(Some(found)), None) => {
-            format!("{name}: data of node {} in format {}", found.node_id, found.format_version)
-        }
-    };
-    Check::ok("dir.contents", value)
 }
 
 fn file_system(dir: &Path, existing: &Path) -> Check {

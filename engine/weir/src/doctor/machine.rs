@@ -1,7 +1,7 @@
 //! Checks the I/O back end, CPUs, memory, the open file limit and shared memory.
 
 use super::check::{Check, Findings, Status, count, size};
-use super::procfs;
+use super::{directories, procfs};
 use broker::server::HostPlan;
 use config::{Config, TailShared};
 use runtime::RuntimeError;
@@ -32,6 +32,16 @@ pub(super) fn check(config: &Config, findings: &Findings) {
         }
         findings.add(shared_memory(config, &plan));
     }
+}
+
+/// Returns a failure if the limits do not admit the node's threads. A running node has them, and
+/// would share the limits with a second set.
+pub(super) fn threads(config: &Config) -> Option<Check> {
+    if directories::all(config).iter().any(|dir| directories::running_node(dir).is_some()) {
+        return None;
+    }
+    let why = HostPlan::of(config).ok()?.try_threads(config).err()?;
+    Some(Check::of_message(Status::Fail, "threads", &why, "raise the limit"))
 }
 
 fn io_backend(choice: IoChoice) -> Check {

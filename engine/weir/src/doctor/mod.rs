@@ -5,9 +5,11 @@
 //! optionally a bundle. Never: a change to the node or the cluster, a secret, or an unbounded wait.
 
 mod bundle;
+mod certificates;
 mod check;
 mod cluster;
 mod cluster_state;
+mod contents;
 mod directories;
 mod job;
 mod machine;
@@ -24,6 +26,7 @@ mod write_limit;
 use self::check::{Check, Finding, Findings, Status};
 use self::job::Job;
 use self::report::Report;
+use self::running::Choice;
 use crate::serve;
 use admin::Where;
 use clap::parser::ValueSource;
@@ -41,6 +44,9 @@ use std::time::Duration;
 /// the program and printing the report.
 const TIME_LIMIT: Duration = Duration::from_millis(4700);
 
+const MOUNTS: &str = "check the disks and mounts of log.dirs";
+const RESOLVER: &str = "check the name servers in /etc/resolv.conf";
+
 /// The deadline of each stage of one `weir doctor` run.
 #[derive(Clone, Copy)]
 struct Deadlines {
@@ -50,15 +56,17 @@ struct Deadlines {
     /// have time to report which requests timed out.
     requests: Nanos,
     checks: Nanos,
+    /// The deadline for the process that checks a running node, which has the same `checks`.
+    adopted: Nanos,
     bundle: Nanos,
 }
 
 impl Deadlines {
     fn within(limit: Duration) -> Self {
         let now = clock::now();
-        let [start, requests, checks, bundle] =
-            [45, 80, 85, 100].map(|part| now + limit * part / 100);
-        Self { start, requests, checks, bundle }
+        let [start, requests, checks, adopted, bundle] =
+            [45, 80, 85, 92, 100].map(|part| now + limit * part / 100);
+        Self { start, requests, checks, adopted, bundle }
     }
 }
 
@@ -83,7 +91,6 @@ pub(crate) fn command() -> Command {
         .args([format.value_parser(["table", "json"]).default_value("table"), bundle])
         .arg(
             pid(running::PID)
-                .conflicts_with_all(["bootstrap_server", "profile"])
                 .help("Check the running node with this process ID, with its own settings"),
         )
         .arg(pid(running::ADOPTED).hide(true));
@@ -115,29 +122,30 @@ pub(crate) fn run(args: &ArgMatches) -> ExitCode {
         );
         return ExitCode::from(2);
     }
-    let source = match args.get_one::<u32>(running::ADOPTED) {
-        Some(pid) => Ok(Some(running::source(*pid))),
-        None if has_cluster || has_settings => Ok(None),
-        None => running::adopt(args).map(Some),
-    };
     let place = Where::from_arg_matches(args).expect("clap has validated the arguments");
     let deadlines = Deadlines::within(place.timeout().unwrap_or(TIME_LIMIT));
     let bundle_path = args.get_one::<PathBuf>("bundle").cloned();
     let wants_metrics = bundle_path.is_some();
     let cluster = has_cluster.then(|| cluster_job(place, wants_metrics, deadlines));
     let mut report = Report::new(Secrets::of(std::env::args_os()));
-    let mut jobs = Vec::new();
-    let checks_node = source.is_ok() && (!has_cluster || has_settings);
-    source.unwrap_or_else(Some).into_iter().for_each(|check| report.add(Finding::Check(check)));
-    if checks_node {
-        match read_settings(args.clone(), deadlines.start) {
-            Ok(config) => jobs = node_jobs(&Arc::new(config), wants_metrics, deadlines.requests),
-            Err(failure) => report.add(Finding::Check(failure)),
+    if let Some(pid) = args.get_one::<u32>(running::ADOPTED) {
+        report.add(Finding::Check(running::source(*pid)));
+        check_node(&mut report, args, wants_metrics, deadlines);
+        return print(&report.findings(), ExitCode::SUCCESS);
+    }
+    if has_settings {
+        check_node(&mut report, args, wants_metrics, deadlines);
+    } else if !has_cluster || is_given(running::PID) {
+        match running::adopt(args) {
+            Choice::Node(job) => add_results(&mut report, job, deadlines.adopted),
+            Choice::Defaults(source) => {
+                report.add(Finding::Check(source));
+                check_node(&mut report, args, wants_metrics, deadlines);
+            }
+            Choice::Nothing(failure) => report.add(Finding::Check(failure)),
         }
     }
-    for job in jobs.into_iter().chain(cluster) {
-        add_results(&mut report, job, deadlines.checks);
-    }
+    cluster.into_iter().for_each(|job| add_results(&mut report, job, deadlines.checks));
     if let Some(path) = bundle_path {
         let files = report.take_files();
         let on_timeout = Check::fail("bundle", "writing the bundle timed out", "use another disk");
@@ -145,14 +153,36 @@ pub(crate) fn run(args: &ArgMatches) -> ExitCode {
         add_results(&mut report, Job::of_checks(on_timeout, write), deadlines.bundle);
     }
     let is_json = args.get_one::<String>("format").is_some_and(|format| format == "json");
-    let (mut out, text) = (std::io::stdout(), if is_json { report.json() } else { report.text() });
+    let text = if is_json { report.json() } else { report.text() };
+    print(&text, ExitCode::from(u8::from(report.count(Status::Fail) > 0)))
+}
+
+/// Returns `code`, unless the text cannot be written.
+fn print(text: &str, code: ExitCode) -> ExitCode {
+    let mut out = std::io::stdout();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             let _ = writeln!(std::io::stderr(), "weir: cannot write the report: {error}");
             ExitCode::FAILURE
         }
-        _ => ExitCode::from(u8::from(report.count(Status::Fail) > 0)),
+        _ => code,
     }
+}
+
+fn check_node(report: &mut Report, args: &ArgMatches, wants_metrics: bool, deadlines: Deadlines) {
+    let config = match read_settings(args.clone(), deadlines.start) {
+        Ok(config) => Arc::new(config),
+        Err(failure) => return report.add(Finding::Check(failure)),
+    };
+    for job in node_jobs(&config, wants_metrics, deadlines.requests) {
+        add_results(report, job, deadlines.checks);
+    }
+    // This check comes last, because it may use up the limits that the others need.
+    let on_timeout = Check::warn("threads", "starting the threads timed out", "raise --timeout");
+    let job = Job::start(on_timeout, move |results| {
+        machine::threads(&config).into_iter().for_each(|one| Findings(results.clone()).add(one));
+    });
+    add_results(report, job, deadlines.checks);
 }
 
 fn add_results(report: &mut Report, job: Job<Finding>, deadline: Nanos) {
@@ -181,7 +211,6 @@ fn read_settings(args: ArgMatches, deadline: Nanos) -> Result<Config, Check> {
 
 /// Starts the checks of this node, in the order of the report.
 fn node_jobs(config: &Arc<Config>, wants_metrics: bool, deadline: Nanos) -> Vec<Job<Finding>> {
-    const MOUNTS: &str = "check the disks and mounts of log.dirs";
     let timed_out =
         |name, what: &str, remedy| Check::fail(name, format!("{what} timed out"), remedy);
     let start = |on_timeout, checks: fn(&Config, &Findings)| {
@@ -193,11 +222,20 @@ fn node_jobs(config: &Arc<Config>, wants_metrics: bool, deadline: Nanos) -> Vec<
         start(timed_out("memory", "sizing the broker", MOUNTS), machine::check),
     ];
     for dir in directories::all(config) {
+        // Examining every file of a large directory can take longer on a healthy disk.
+        let what = format!("{}: examining the files timed out", dir.display());
+        let (on_timeout, own) =
+            (Check::warn("dir.owner", what, "raise --timeout"), (Arc::clone(config), dir.clone()));
+        let check = async move |found: &Findings| found.add(directories::owner(&own.0, &own.1));
+        jobs.push(Job::of_checks(on_timeout, check));
         let on_timeout = timed_out("disk.sync", &format!("{}: the disk", dir.display()), MOUNTS);
         let config = Arc::clone(config);
-        let checks = async move |found: &Findings| directories::check(&config, &dir, found).await;
+        let checks = async move |found: &Findings| directories::check(&config, &dir, found);
         jobs.push(Job::of_checks(on_timeout, checks));
     }
+    let own = Arc::clone(config);
+    let checks = async move |found: &Findings| contents::check(&own, found).await;
+    jobs.push(Job::of_checks(timed_out(contents::NAME, "reading the data", MOUNTS), checks));
     if config.is_broker() {
         let on_timeout = Check::warn(write_limit::NAME, "fetching metrics timed out", MOUNTS);
         let config = Arc::clone(config);
@@ -206,14 +244,16 @@ fn node_jobs(config: &Arc<Config>, wants_metrics: bool, deadline: Nanos) -> Vec<
         jobs.push(Job::of_checks(on_timeout, check));
     }
     jobs.push(start(timed_out("port", "checking the ports", MOUNTS), network::check_ports));
+    let on_timeout = Check::warn("listener", "resolving the hosts timed out", RESOLVER);
+    jobs.push(start(on_timeout, network::check_reachable));
     for name in network::host_names(config) {
         let what = format!("{} {}, whose lookup", name.purpose, name.host);
-        let on_timeout = timed_out("dns", &what, "check the name servers in /etc/resolv.conf");
+        let on_timeout = timed_out("dns", &what, RESOLVER);
         let checks = async move |findings: &Findings| findings.add(network::resolve(&name));
         jobs.push(Job::of_checks(on_timeout, checks));
     }
-    let on_timeout = timed_out("certificate", "reading a keystore", "check its file");
-    jobs.push(start(on_timeout, network::check_certificates));
+    let on_timeout = timed_out(certificates::NAME, "reading a keystore", "check its file");
+    jobs.push(start(on_timeout, certificates::check));
     for key_set in config.key_sets.iter().cloned() {
         let what = format!("listener {}: fetching the key set", key_set.listener);
         let checks = async move |found: &Findings| found.add(oauth::key_set(&key_set).await);

@@ -1,38 +1,46 @@
-//! Checks the node's ports, the host names that it advertises or connects to, and its certificates.
+//! Checks the node's ports, whether peers reach them, and the host names that it advertises or
+//! connects to.
 
-use super::check::{Check, Findings, Status, count};
+use super::check::{Check, Findings, Status};
 use super::{directories, procfs};
-use broker::server::HostPlan;
+use broker::server::{HostPlan, cannot_listen, ports_of, reachability};
 use config::Config;
-use runtime::clock;
+use config::listeners::ListenerSetting;
 use runtime::socket::Listener;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use storage::tools::inspect::time_of;
-
-const DAY_MS: i64 = 86_400_000;
-const RENEW_WITHIN_DAYS: i64 = 30;
 
 /// An address that other machines must be able to resolve.
 pub(super) struct HostName {
     /// What the name is used for, such as `listener EXTERNAL advertises`.
     pub(super) purpose: String,
     pub(super) host: String,
-    /// The listener accepts connections from other machines.
+    /// Other machines use the listener, and may resolve its host as this machine does.
     is_for_others: bool,
 }
 
+/// Binds the ports in the order of a start, and keeps them, so that they can conflict.
 pub(super) fn check_ports(config: &Config, findings: &Findings) {
-    let shards = || HostPlan::of(config).map_or(1, |plan| plan.shards);
-    let ports_each = if config.shards_as_brokers { shards() as u16 } else { 1 };
-    for (listener, _) in config.served_listeners() {
-        let (ip, first) = (listener.address.ip(), listener.address.port());
-        let last = if first == 0 { 0 } else { first.saturating_add(ports_each - 1) };
-        let purpose = format!("listener {}", listener.name);
-        (first..=last).for_each(|one| findings.add(port(config, (ip, one).into(), &purpose)));
-    }
+    let mut bound = Vec::new();
+    let mut bind = |address: SocketAddr, purpose: &str, setting: &str| {
+        let error = match Listener::bind(address, false) {
+            Ok(socket) => {
+                bound.push(socket);
+                return Check::ok("port", format!("{address} ({purpose}) is free"));
+            }
+            Err(error) => error,
+        };
+        match node_on_port(config, address.port()).filter(|_| error.kind() == ErrorKind::AddrInUse)
+        {
+            Some(pid) => {
+                let user = format!("the running node (process {pid})");
+                Check::ok("port", format!("{address} ({purpose}) is in use by {user}"))
+            }
+            None => refusal(&cannot_listen(address, setting, &error)),
+        }
+    };
     if let Some(address) = config.metrics_listen {
-        let check = port(config, address, "weir.metrics.listen");
+        let check = bind(address, "weir.metrics.listen", "weir.metrics.listen");
         findings.add(match check.status {
             Status::Fail if config.has_default_metrics_port => {
                 let value = format!("{}; the node uses a free port instead", check.value);
@@ -40,6 +48,36 @@ pub(super) fn check_ports(config: &Config, findings: &Findings) {
             }
             _ => check,
         });
+    }
+    let plan = config.shards_as_brokers.then(|| HostPlan::of(config).ok()).flatten();
+    for (listener, _) in config.served_listeners() {
+        let purpose = format!("listener {}", listener.name);
+        match ports_of(config, listener, plan.as_ref().map_or(1, |plan| plan.shards)) {
+            Ok(ports) => ports
+                .into_iter()
+                .for_each(|(at, setting)| findings.add(bind(at, &purpose, setting))),
+            Err(why) => findings.add(refusal(&why)),
+        }
+    }
+}
+
+fn refusal(why: &str) -> Check {
+    Check::of_message(Status::Fail, "port", why, "choose another address")
+}
+
+pub(super) fn check_reachable(config: &Config, findings: &Findings) {
+    for (listener, _) in config.served_listeners() {
+        let problem = reachability::check_loopback(config, listener)
+            .or_else(|| reachability::check_advertised(config, listener));
+        if let Some(problem) = problem {
+            let status = if problem.is_fatal { Status::Fail } else { Status::Warn };
+            findings.add(Check::of_message(
+                status,
+                "listener",
+                &problem.message,
+                "check listeners",
+            ));
+        }
     }
 }
 
@@ -50,44 +88,24 @@ pub(super) fn node_on_port(config: &Config, port: u16) -> Option<u32> {
     procfs::listens_on(pid, port).unwrap_or(true).then_some(pid)
 }
 
-fn port(config: &Config, address: SocketAddr, purpose: &str) -> Check {
-    let Err(error) = Listener::bind(address, false) else {
-        return Check::ok("port", format!("{address} ({purpose}) is free"));
-    };
-    let remedy = match error.kind() {
-        ErrorKind::AddrInUse => match node_on_port(config, address.port()) {
-            Some(pid) => {
-                let user = format!("the running node (process {pid})");
-                return Check::ok("port", format!("{address} ({purpose}) is in use by {user}"));
-            }
-            None => "stop the process that uses this port, or choose another port",
-        },
-        ErrorKind::AddrNotAvailable => "choose an address of this machine",
-        ErrorKind::PermissionDenied => "choose port 1024 or higher",
-        _ => "choose another address",
-    };
-    Check::fail("port", format!("{address} ({purpose}) cannot be bound: {error}"), remedy)
-}
-
 /// The hosts that the node advertises, and those of its controllers.
 pub(super) fn host_names(config: &Config) -> Vec<HostName> {
+    // A name that the operator chose may be loopback only here, as Debian's own name is.
+    let is_chosen = |listener: &ListenerSetting| {
+        let at = listener.advertised.as_ref();
+        at.is_some_and(|at| !at.is_wildcard() && !reachability::is_loopback_everywhere(&at.host))
+    };
     let advertised = config.served_listeners().map(|(listener, _)| HostName {
         purpose: format!("listener {} advertises", listener.name),
         host: listener.advertised_host(),
-        is_for_others: !listener.address.ip().is_loopback(),
+        is_for_others: !listener.address.ip().is_loopback() && !is_chosen(listener),
     });
-    let controllers = match (&config.member, &config.controller) {
-        (Some(member), _) => member.controllers.clone(),
-        (None, Some(controller)) => controller.servers.join(","),
-        (None, None) => String::new(),
-    };
-    let hosts = controllers.split(',').filter_map(|address| Some(address.rsplit_once(':')?.0));
-    let controller = |host: &str| HostName {
+    let controllers = reachability::controller_hosts(config).into_iter().map(|host| HostName {
         purpose: "a controller is at".to_owned(),
-        host: host.trim_matches(['[', ']']).to_owned(),
+        host: host.to_owned(),
         is_for_others: false,
-    };
-    let mut names: Vec<HostName> = advertised.chain(hosts.map(controller)).collect();
+    });
+    let mut names: Vec<HostName> = advertised.chain(controllers).collect();
     names.dedup_by(|a, b| (&a.purpose, &a.host) == (&b.purpose, &b.host));
     names
 }
@@ -108,39 +126,4 @@ pub(super) fn resolve(HostName { purpose, host, is_for_others }: &HostName) -> C
         return Check::warn("dns", format!("{value}, which is a loopback address"), remedy);
     }
     Check::ok("dns", value)
-}
-
-pub(super) fn check_certificates(config: &Config, findings: &Findings) {
-    for (listener, _) in config.served_listeners().filter(|(one, _)| one.protocol.has_tls()) {
-        let expiry_ms = config.certificate_expiry_ms(&listener.name);
-        findings.add(certificate(&listener.name, expiry_ms, clock::unix_ms()));
-    }
-}
-
-fn certificate(listener: &str, expiry_ms: Option<i64>, now_ms: i64) -> Check {
-    const NAME: &str = "certificate";
-    const REMEDY: &str = "renew it; a running node reloads the keystore without a restart";
-    let Some(expiry_ms) = expiry_ms else {
-        let value = format!("listener {listener}: the expiry date cannot be read");
-        return Check::warn(NAME, value, "inspect the certificate with `openssl x509`");
-    };
-    let date = time_of(expiry_ms);
-    if expiry_ms < now_ms {
-        return Check::fail(NAME, format!("listener {listener}: expired at {date}"), REMEDY);
-    }
-    let days = (expiry_ms - now_ms) / DAY_MS;
-    let value =
-        format!("listener {listener}: expires in {}, at {date}", count(days as usize, "day"));
-    if days < RENEW_WITHIN_DAYS { Check::warn(NAME, value, REMEDY) } else { Check::ok(NAME, value) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn certificate_check_warns_30_days_before_expiry_and_fails_after_it() {
-        let status = |days: i64| certificate("A", Some(days * DAY_MS), 100 * DAY_MS).status;
-        assert_eq!([131, 129, 99].map(status), [Status::Ok, Status::Warn, Status::Fail]);
-    }
 }

@@ -52,6 +52,12 @@ impl Report {
         format!("{document:#}\n")
     }
 
+    /// Everything in the report, in the form that `parse_findings` reads in another process.
+    pub(super) fn findings(&self) -> String {
+        let row = |one: &Check| json!([one.status.name(), one.name, one.value, one.remedy]);
+        json!([self.checks.iter().map(row).collect::<Vec<Value>>(), self.files]).to_string()
+    }
+
     /// Takes the names and contents of the support bundle's files: the report as text and as JSON,
     /// and the files that the checks attached.
     pub(super) fn take_files(&mut self) -> Vec<(String, String)> {
@@ -60,6 +66,20 @@ impl Report {
         files.append(&mut self.files);
         files
     }
+}
+
+/// Reads the output of `Report::findings`.
+pub(super) fn parse_findings(bytes: &[u8]) -> Option<Vec<Finding>> {
+    type Row = (String, String, String, Option<String>);
+    let (rows, files): (Vec<Row>, Vec<(String, String)>) = serde_json::from_slice(bytes).ok()?;
+    let check = |(status, name, value, remedy): Row| {
+        let status = [Status::Ok, Status::Warn, Status::Fail]
+            .into_iter()
+            .find(|one| one.name() == status)?;
+        Some(Finding::Check(Check { status, name: name.leak(), value, remedy }))
+    };
+    let files = files.into_iter().map(|(name, content)| Some(Finding::File(name, content)));
+    rows.into_iter().map(check).chain(files).collect()
 }
 
 #[cfg(test)]

@@ -1,18 +1,21 @@
 //! Finds a running node, and repeats `weir doctor` with its arguments and environment.
 //!
-//! Settings also come from the environment and from relative paths, so a new process reads them.
+//! Settings also come from the environment and from relative paths, so a child process checks the
+//! node. The cluster's checks stay in this process, whose profile and files the operator has named.
 //! Only a node of the same user and in the same container is adopted, because its environment
 //! controls that process.
 
-use super::check::Check;
+use super::check::{Check, Finding};
+use super::job::Job;
+use super::report::parse_findings;
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
 /// The option that selects a node.
 pub(super) const PID: &str = "pid";
@@ -20,7 +23,18 @@ pub(super) const PID: &str = "pid";
 pub(super) const ADOPTED: &str = "settings-of";
 const NAME: &str = "settings.source";
 
+/// What a command line without settings checks.
+pub(super) enum Choice {
+    /// A running node, whose checks have started.
+    Node(Job<Finding>),
+    /// The default settings, for the reason that the check gives.
+    Defaults(Check),
+    /// No node, because of this failure.
+    Nothing(Check),
+}
+
 /// A process that runs `weir serve`.
+#[derive(Clone)]
 struct Node {
     pid: u32,
     uid: u32,
@@ -64,16 +78,17 @@ impl Node {
         fs::metadata(proc_path("self", "")).is_ok_and(|own| own.uid() == self.uid)
     }
 
-    /// Replaces this process. It returns only after a failure.
+    /// Checks the node in a child process, which has its arguments and environment.
     #[expect(clippy::disallowed_types, reason = "the environment is replaced with the node's")]
-    fn check(&self, args: &ArgMatches) -> std::io::Result<std::convert::Infallible> {
+    fn check(&self, args: &ArgMatches) -> std::io::Result<Vec<Finding>> {
         let mut command = std::process::Command::new(std::env::current_exe()?);
         command.args(["doctor", &format!("--{ADOPTED}={}", self.pid)]);
-        for id in ["format", "timeout", "bundle"] {
+        for id in ["timeout", "bundle"] {
             let is_given = args.value_source(id) == Some(ValueSource::CommandLine);
             for value in args.get_raw(id).into_iter().flatten().filter(|_| is_given) {
-                let value = if id == "bundle" { std::path::absolute(value)? } else { value.into() };
-                command.arg(format!("--{id}")).arg(value);
+                let mut flag = OsString::from(format!("--{id}="));
+                flag.push(value);
+                command.arg(flag);
             }
         }
         command.args(&self.arguments).current_dir(proc_path(self.pid, "cwd")).env_clear();
@@ -81,7 +96,21 @@ impl Node {
             let mut parts = entry.as_bytes().splitn(2, |byte| *byte == b'=').map(OsStr::from_bytes);
             command.envs(parts.next().zip(parts.next()));
         }
-        Err(command.exec())
+        let output = command.stderr(Stdio::inherit()).output()?;
+        let ended = || std::io::Error::other(format!("their check ended with {}", output.status));
+        parse_findings(&output.stdout).ok_or_else(ended)
+    }
+
+    fn start_checks(self, args: ArgMatches) -> Job<Finding> {
+        let on_timeout = Check::fail(NAME, "checking the node timed out", "raise --timeout");
+        Job::start(on_timeout, move |results| {
+            let findings = self.check(&args).unwrap_or_else(|error| {
+                let cause = format!("the settings of process {} are unreadable: {error}", self.pid);
+                let remedy = "pass the node's settings to `weir doctor`";
+                vec![Finding::Check(Check::fail(NAME, cause, remedy))]
+            });
+            findings.into_iter().for_each(|one| drop(results.send(one)));
+        })
     }
 }
 
@@ -95,11 +124,15 @@ pub(super) fn process_ids() -> Vec<u32> {
     all().map(|node| node.pid).collect()
 }
 
-/// Continues as a check of the node that `--pid` names, or else of the only one that runs.
-///
-/// If it returns, `Ok` means that the default settings are to be checked, with a warning if nodes
-/// run, and `Err` that no node is to be checked.
-pub(super) fn adopt(args: &ArgMatches) -> Result<Check, Check> {
+/// Whether a process is known to run something other than a node.
+pub(super) fn is_other_program(pid: u32) -> bool {
+    // A process that is ending has an empty command line.
+    strings(pid, "cmdline")
+        .is_ok_and(|line| !line[0].is_empty() && line.iter().all(|word| word != "serve"))
+}
+
+/// Chooses the node that `--pid` names, or else the only one that runs.
+pub(super) fn adopt(args: &ArgMatches) -> Choice {
     let mut nodes: Vec<Node> = all().filter(|node| !node.is_in_other_container()).collect();
     let wanted = args.get_one::<u32>(PID);
     if let Some(pid) = wanted {
@@ -109,7 +142,7 @@ pub(super) fn adopt(args: &ArgMatches) -> Result<Check, Check> {
     }
     let (cause, remedy) = match (&nodes[..], wanted) {
         ([], None) => {
-            return Ok(Check::ok(
+            return Choice::Defaults(Check::ok(
                 NAME,
                 "no node is running, so this report is of the default settings",
             ));
@@ -119,9 +152,7 @@ pub(super) fn adopt(args: &ArgMatches) -> Result<Check, Check> {
             "name a process of `weir serve`".to_owned(),
         ),
         ([node], _) if node.is_own() => {
-            let Err(error) = node.check(args);
-            let cause = format!("the settings of process {} are unreadable: {error}", node.pid);
-            return Err(Check::fail(NAME, cause, "pass the node's settings to `weir doctor`"));
+            return Choice::Node(node.clone().start_checks(args.clone()));
         }
         ([Node { pid, uid, .. }], _) => (
             format!("the running node (process {pid}) belongs to user {uid}"),
@@ -136,8 +167,8 @@ pub(super) fn adopt(args: &ArgMatches) -> Result<Check, Check> {
         }
     };
     match wanted {
-        Some(_) => Err(Check::fail(NAME, cause, &remedy)),
-        None => Ok(Check::warn(
+        Some(_) => Choice::Nothing(Check::fail(NAME, cause, &remedy)),
+        None => Choice::Defaults(Check::warn(
             NAME,
             format!("{cause}, so this report is of the default settings"),
             &remedy,

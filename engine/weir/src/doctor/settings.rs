@@ -17,6 +17,9 @@ fn check(config: &Config) -> Vec<Check> {
         Check::of_message(Status::Warn, "settings.warning", text, "correct or remove the setting")
     };
     checks.extend(config.warnings.iter().map(warning));
+    if let Some(Err(why)) = config.audit_log.as_deref().map(config::audit_log::check) {
+        checks.push(Check::of_message(Status::Fail, "audit-log", &why, "name another file"));
+    }
     checks.extend(durability(config));
     checks.extend(access(config));
     checks

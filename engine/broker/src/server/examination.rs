@@ -1,0 +1,40 @@
+//! Applies the rules of a start to a node's stored data without opening it, for `weir doctor`.
+//!
+//! It has no rule of its own. It takes no lock and changes no file, so the node may be running.
+
+use crate::server::startup_checks::{Owner, Stored, check_stored, locate_metadata_log};
+use crate::server::{embedded_controller, host_limits};
+use crate::shard::node::check_enforces;
+use config::Config;
+use quorum::ServedListener;
+use storage::directory::data_dirs;
+use wire::messages::ControllerListener;
+
+/// Checks that a start would accept the log directories and the metadata log. Returns a warning
+/// if the start would have to replicate the metadata log again.
+///
+/// # Errors
+/// The text with which the start would fail.
+pub async fn examine_data(config: &Config) -> Result<Option<String>, String> {
+    host_limits::check_directories(config).await?;
+    let mut owner = Owner::default();
+    if config.is_broker() {
+        let found = data_dirs::examine(&config.data_dirs, config.node_id).await;
+        let found = found.map_err(|error| error.to_string())?;
+        let dirs = found.dirs.iter().map(|dir| dir.as_path()).collect();
+        let stored = Stored { dirs, catalog: &found.catalog, random_id: found.cluster_id };
+        owner = check_stored(config, &stored).await?;
+    }
+    let mut config = config.clone();
+    locate_metadata_log(&mut config);
+    let Some(here) = &config.controller else { return Ok(None) };
+    let port = here.listener.advertised.as_ref().map(|at| at.port).filter(|port| *port > 0);
+    let port = port.unwrap_or(here.listener.address.port());
+    let (name, host) = (here.listener.name.clone(), here.listener.advertised_host());
+    let (security, users) = (here.listener_security.clone(), here.listener_users.clone());
+    let first = ServedListener { at: ControllerListener { name, host, port }, security, users };
+    let settings = embedded_controller::settings(&config, here, vec![first], String::new(), &owner);
+    let found = quorum::examine(&settings).await?;
+    check_enforces(&config, &found.secured)?;
+    Ok(found.corruption)
+}

@@ -1,0 +1,63 @@
+//! Reports what the node's directories hold, and whether a start would accept it.
+
+use super::check::{Check, Findings, Status};
+use super::{directories, running};
+use broker::server::{access, examine_data};
+use config::Config;
+use std::path::Path;
+use storage::directory::data_dir::DataDir;
+
+pub(super) const NAME: &str = "dir.contents";
+
+fn failure(why: &str) -> Check {
+    Check::of_message(Status::Fail, NAME, why, "check the disk")
+}
+
+pub(super) async fn check(config: &Config, findings: &Findings) {
+    let (mut checks, mut is_accessible) = (Vec::new(), true);
+    for dir in directories::all(config) {
+        // `dir.owner` reports a directory that cannot be used at all.
+        is_accessible &= access::check_directory(config, &dir).is_ok();
+        let holder = directories::running_node(&dir);
+        if let Some(pid) = holder.filter(|pid| running::is_other_program(*pid)) {
+            let value =
+                format!("{}: process {pid} holds the lock, and is not a node", dir.display());
+            checks.push(Check::fail(NAME, value, "stop that process, or wait until it ends"));
+        } else if config.is_broker() && config.data_dirs.contains(&dir) && !dir.is_file() {
+            checks.push(describe(config, &dir, holder).await);
+        }
+    }
+    if is_accessible {
+        // A running node can replace a file between two reads, so only a repeated result counts.
+        let mut result = examine_data(config).await;
+        if result != Ok(None) {
+            result = examine_data(config).await;
+        }
+        match result.map_err(|why| failure(&why)) {
+            Ok(None) => {}
+            Ok(Some(why)) => {
+                let remedy = "keep the other controllers running, from which a start replicates \
+                              the metadata log, and replace this disk";
+                checks.push(Check::warn(NAME, why, remedy));
+            }
+            Err(refusal) => {
+                checks.retain(|one| one.status != Status::Ok && one.value != refusal.value);
+                checks.insert(0, refusal);
+            }
+        }
+    }
+    checks.into_iter().for_each(|check| findings.add(check));
+}
+
+async fn describe(config: &Config, dir: &Path, holder: Option<u32>) -> Check {
+    let name = dir.display();
+    let value = match (DataDir::examine(dir, config.node_id).await, holder) {
+        (Err(why), _) => return failure(&why.to_string()),
+        (Ok(_), Some(pid)) => format!("{name}: in use by the running broker (process {pid})"),
+        (Ok(None), None) => format!("{name}: no data yet"),
+        (Ok(Some(found)), None) => {
+            format!("{name}: data of node {} in format {}", found.node_id, found.format_version)
+        }
+    };
+    Check::ok(NAME, value)
+}
