@@ -40,8 +40,8 @@ def usual_settings(node):
     """The file of cluster setup, with the node's own number and name."""
     (block,) = blocks("Start three nodes", ["properties"])
     settings = settings_in(block.text)
-    listeners = settings["listeners"].replace("weir-1", f"weir-{node.id}")
-    return settings | {"node.id": str(node.id), "listeners": listeners}
+    advertised = settings["advertised.listeners"].replace("weir-1", f"weir-{node.id}")
+    return settings | {"node.id": str(node.id), "advertised.listeners": advertised}
 
 
 def edit_files(site, block):
@@ -53,7 +53,7 @@ def start_service(site, node, before_start):
     before_start(node)
     settings = (node.settings or usual_settings(node)).items()
     words = [site.localize(word) for name, value in settings for word in [f"--{name}", value]]
-    node.start(*(str(node.data) if word == DATA else word for word in words))
+    node.start(*(str(node.data) if word == DATA else node.bind(word) for word in words))
 
 
 def follow_in_shell(site, title):
@@ -110,7 +110,7 @@ def run_block(site, block, before_start, wait):
                 node.ready()
         elif words[:2] == ["weir", "serve"]:
             node = site.nodes[int(words[words.index("--node.id") + 1])]
-            node.start(*(str(node.data) if word == "/data" else word for word in words[2:]))
+            node.start(*(str(node.data) if at == "/data" else node.bind(at) for at in words[2:]))
         elif words[0] == "sudo":
             for node in machines(site, line):
                 run_on_machine(site, node, words[3:] if words[1] == "-u" else words[1:])

@@ -59,6 +59,11 @@ class Node:
     def move(self):
         self.address, self.controller = (f"127.0.0.1:{free_port()}" for _ in range(2))
 
+    def bind(self, listeners):
+        """Replaces the manual's listeners on every interface with this node's addresses."""
+        listeners = listeners.replace("://:9092", f"://{self.address}")
+        return listeners.replace("://:9093", f"://{self.controller}")
+
     def start(self, *args):
         self.args = list(args) or self.args
         self.log_start = self.log.stat().st_size
