@@ -42,7 +42,7 @@
 {{- $listeners := `(advertised\.)?listeners|listener\.security\.protocol\.map|controller\.listener\.names|inter\.broker\.listener\.name|security\.inter\.broker\.protocol|weir\.metrics\.listen|listener\.name\.(internal|controller)\.(ssl|sasl)\..*` -}}
 {{- $managed := printf `^(%s|%s|%s|%s|config\.providers.*)$` $storage $identity $standalone $listeners -}}
 {{- /* The test `reference` generates the next line from the table of secret settings. */ -}}
-{{- $secret := `(^|\.)(sasl\.jaas\.config|sasl\.oauthbearer\.client\.credentials\.client\.secret|ssl\.key\.password|ssl\.keystore\.certificate\.chain|ssl\.keystore\.key|ssl\.keystore\.password|ssl\.truststore\.certificates|ssl\.truststore\.password|weir\.initial\.scram\.users|weir\.remote\.storage\.access\.key\.id|weir\.remote\.storage\.secret\.access\.key|weir\.remote\.storage\.session\.token)$` -}}
+{{- $secret := `(^|\.)(sasl\.jaas\.config|sasl\.oauthbearer\.client\.credentials\.client\.secret|ssl\.key\.password|ssl\.keystore\.certificate\.chain|ssl\.keystore\.key|ssl\.keystore\.password|ssl\.truststore\.certificates|ssl\.truststore\.password|weir\.controller\.scram\.users|weir\.initial\.scram\.users|weir\.remote\.storage\.access\.key\.id|weir\.remote\.storage\.secret\.access\.key|weir\.remote\.storage\.session\.token)$` -}}
 {{- $security := `password|jaas|login\.config|scram\.users|ssl\.(key|trust|ca\.|certificate)|sasl\.(enabled\.)?mechanism|^authorizer\.class\.name$|^super\.users$` -}}
 {{- range $name, $_ := .Values.secretSettings -}}
   {{- if or (regexMatch $managed $name) (and (regexMatch $security $name) (not (regexMatch `^listener\.name\.(client|external)\.` $name))) -}}
