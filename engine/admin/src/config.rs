@@ -4,7 +4,6 @@ use super::config_effect::SettingNames;
 use super::confirm::Confirmation;
 use super::failures::{format_error, join_failures};
 use super::flags::{DryRun, pair};
-use super::node_access;
 use super::units;
 use super::view::{Format, View, print_line, warn};
 use clap::{Subcommand, ValueEnum};
@@ -169,7 +168,8 @@ pub(crate) fn unset(name: &str) -> IncrementalConfig {
     IncrementalConfig { name: name.to_owned(), config_operation: DELETE, value: None }
 }
 
-/// Warns of a change after which a broker and the others would reject each other.
+/// Warns of a change after which a broker and the others would reject each other. Weir reports that
+/// in the message of a successful validation.
 async fn confirm_listener_change(
     cluster: &mut Cluster,
     kind: Kind,
@@ -178,8 +178,16 @@ async fn confirm_listener_change(
     dry_run: DryRun,
     confirmation: Confirmation,
 ) -> Result<(), String> {
-    let Some(address) = broker_address(cluster, kind, name) else { return Ok(()) };
-    let risk = node_access::of_settings(cluster, &address, name, changes).await?;
+    let is_of_listener = changes.iter().any(|change| change.name.starts_with("listener.name."));
+    let Some(address) = broker_address(cluster, kind, name).filter(|_| is_of_listener) else {
+        return Ok(());
+    };
+    let (resource_type, resource_name, configs) = (kind.code(), name.to_owned(), changes.to_vec());
+    let resources = vec![IncrementalConfigsResource { resource_type, resource_name, configs }];
+    let request = IncrementalAlterConfigsRequest { resources, validate_only: true };
+    let response: IncrementalAlterConfigsResponse = cluster.request_at(&address, &request).await?;
+    let accepted = response.responses.into_iter().find(|one| one.error_code == 0);
+    let risk = accepted.and_then(|one| one.error_message).filter(|message| !message.is_empty());
     Confirmation { yes: confirmation.yes || dry_run.dry_run }.ask(risk.as_slice(), false)
 }
 

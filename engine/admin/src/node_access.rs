@@ -1,4 +1,4 @@
-//! Finds the changes of users, ACLs and listeners after which the nodes of a cluster would reject each other.
+//! Finds the changes of users and ACLs after which the nodes of a cluster would reject each other.
 //! Only Weir's brokers report how they authenticate and are authorized.
 
 use crate::cluster::disk_checks::describe_all;
@@ -10,13 +10,7 @@ use client::{Cluster, Connection, Settings, within};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use wire::messages::{
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalConfig,
-    IncrementalConfigsResource,
-};
 
-/// Kafka's resource type of a broker's settings.
-const BROKER: i8 = 4;
 /// The time for trying a password, after which it counts as a new one.
 const PASSWORD_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -57,25 +51,6 @@ async fn is_current(cluster: &mut Cluster, hash: Hash, user: &str, password: &st
     within(PASSWORD_TIMEOUT, Connection::open(&address, &settings))
         .await
         .is_some_and(|one| one.is_ok())
-}
-
-/// The risk of changing the settings of the broker `id` at `address`, which that broker reports when
-/// it validates them.
-pub(crate) async fn of_settings(
-    cluster: &mut Cluster,
-    address: &str,
-    id: &str,
-    changes: &[IncrementalConfig],
-) -> Result<Option<String>, String> {
-    if !changes.iter().any(|change| change.name.starts_with("listener.name.")) {
-        return Ok(None);
-    }
-    let (resource_name, configs) = (id.to_owned(), changes.to_vec());
-    let resource = IncrementalConfigsResource { resource_type: BROKER, resource_name, configs };
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: true };
-    let response: IncrementalAlterConfigsResponse = cluster.request_at(address, &request).await?;
-    let accepted = response.responses.into_iter().find(|one| one.error_code == 0);
-    Ok(accepted.and_then(|one| one.error_message).filter(|message| !message.is_empty()))
 }
 
 /// The risks of replacing the ACLs `before` with `after`.

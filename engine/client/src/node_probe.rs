@@ -1,8 +1,11 @@
 //! Tests whether a node of a cluster can open a new connection to another. Open connections outlive
 //! a change of a password or a certificate, so they prove nothing about the next restart.
 
-use crate::{ClientError, Connection, ErrorKind, Settings, within};
+use crate::connection::Connection;
+use crate::error::{ClientError, ErrorKind};
+use crate::settings::Settings;
 use model::ErrorCode;
+use runtime::timer::within;
 use std::time::Duration;
 use wire::messages::{DescribeClusterRequest, DescribeClusterResponse, NodeConnection};
 

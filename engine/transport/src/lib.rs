@@ -15,7 +15,6 @@ mod jvm_options;
 pub mod listener_security;
 mod mapping_rules;
 pub mod names;
-mod node_tls;
 mod peer_certificate;
 mod protocol;
 pub mod rehearsal;

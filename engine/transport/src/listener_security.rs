@@ -3,10 +3,9 @@
 use crate::AdmissionError;
 use crate::authenticator::{Login, LoginLimits};
 use crate::names::{NameRules, owner_of};
-use crate::node_tls;
 use crate::rehearsal::check_host_name;
 use crate::reload::Reloadable;
-use crate::tls::{Loaded, listener_tls};
+use crate::tls::{Loaded, connect_as_nodes, listener_tls};
 use crate::token_validator::TokenValidator;
 use crate::trust::rejected_peer::{CertificateName, RejectedPeer};
 use crate::trust::usage::Role;
@@ -124,7 +123,7 @@ impl ListenerSecurity {
         let tls = self.tls.as_ref()?;
         match is_node {
             true => {
-                node_tls::connect(&tls.settings(), tls.current().stores.identities.as_ref(), host)
+                connect_as_nodes(&tls.settings(), tls.current().stores.identities.as_ref(), host)
             }
             false => check_host_name(&tls.settings(), host),
         }
@@ -146,7 +145,7 @@ impl ListenerSecurity {
         let by_tls = tls.and_then(|tls| {
             // The other nodes still have certificates like the present one.
             let (settings, present) = (tls.with_overrides(&of_tls), tls.current());
-            let connect = |keystore| node_tls::connect(&settings, keystore, host).err();
+            let connect = |keystore| connect_as_nodes(&settings, keystore, host).err();
             connect(None).or_else(|| connect(present.stores.identities.as_ref()))
         });
         by_tls.or_else(|| by_sasl(&*sasl?.try_overrides(&of_sasl).ok()?))

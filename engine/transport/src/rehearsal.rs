@@ -2,8 +2,7 @@
 
 use crate::identity::Identities;
 use crate::remedies::describe_error;
-use crate::ssl_settings::Properties;
-use crate::tls::verifies_host_name;
+use crate::ssl_settings::{Properties, verifies_host_name};
 use crate::trust::host_name;
 use crate::trust::rejected_peer::named;
 use rustls::pki_types::ServerName;

@@ -4,8 +4,7 @@
 //! The lock protects only the exchange of a pointer, and no thread holds it while it reads a file.
 #![allow(clippy::disallowed_types)]
 
-use crate::node_tls::NODE_HOST;
-use crate::ssl_settings::LOCATIONS;
+use crate::ssl_settings::{LOCATIONS, NODE_HOST};
 use runtime::clock::{self, Nanos};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;

@@ -89,3 +89,19 @@ fn may_be_key_material(value: &str) -> bool {
     let is_suspect = value.len() > 255 || value.contains("-BEGIN") || runs.any(is_encoded);
     is_suspect && !Path::new(value).exists()
 }
+
+/// The advertised host of a listener between nodes. A reload adds it to the `ssl.*` settings.
+pub(crate) const NODE_HOST: &str = "weir.node.host";
+
+/// Whether `ssl.endpoint.identification.algorithm` enables host name verification. For this setting
+/// alone, an empty value differs from no value: it turns the verification off.
+pub(crate) fn verifies_host_name(properties: &Properties) -> Result<bool, String> {
+    let name = "ssl.endpoint.identification.algorithm";
+    match properties.get(name).map(|value| value.trim().to_ascii_lowercase()).as_deref() {
+        None | Some("https") => Ok(true),
+        Some("" | "none") => Ok(false),
+        Some(_) => Err(format!(
+            "{name}: the value is not supported; use https, or an empty value to turn host name verification off"
+        )),
+    }
+}

@@ -3,9 +3,9 @@
 use crate::cipher_suites;
 use crate::identity::Identities;
 use crate::names::owner_of;
-use crate::node_tls::check_renewal;
+use crate::rehearsal::handshake;
 use crate::reload::Problems;
-use crate::ssl_settings::{Properties, get};
+use crate::ssl_settings::{NODE_HOST, Properties, get, verifies_host_name};
 use crate::trust::truststore::Truststore;
 use crate::trust::usage::Role;
 use crate::trust::verifiers::{ClientVerifier, ServerVerifier};
@@ -79,7 +79,7 @@ pub(crate) fn client_tls(
     client_tls_with(properties, None, previous, problems)
 }
 
-pub(crate) fn client_tls_with(
+fn client_tls_with(
     properties: &Properties,
     keystore: Option<&Arc<Identities>>,
     previous: Option<&Loaded<ClientConfig>>,
@@ -130,7 +130,7 @@ pub(crate) fn listener_tls(
     listener_tls_with(properties, None, previous, problems)
 }
 
-pub(crate) fn listener_tls_with(
+fn listener_tls_with(
     properties: &Properties,
     keystore: Option<&Arc<Identities>>,
     previous: Option<&Loaded<ServerConfig>>,
@@ -168,6 +168,41 @@ pub(crate) fn listener_tls_with(
     let mut config = builder.with_cert_resolver(identities);
     config.ignore_client_order = get(properties, "ssl.cipher.suites").is_some();
     Ok(Arc::new(Loaded { config: Arc::new(config), stores }))
+}
+
+/// Runs a handshake between two nodes that have these settings, and `keystore` if it is given.
+pub(crate) fn connect_as_nodes(
+    properties: &Properties,
+    keystore: Option<&Arc<Identities>>,
+    host: &str,
+) -> Result<(), String> {
+    let server = listener_tls_with(properties, keystore, None, &mut Problems::default())?;
+    let client = client_tls_with(properties, keystore, None, &mut Problems::default())?;
+    handshake(Arc::clone(&server.config), Arc::clone(&client.config), host)
+}
+
+/// Checks a changed keystore before a reload uses it. The node's own truststore and CRLs stand in for
+/// those of the other nodes.
+///
+/// # Errors
+/// The other nodes would accept the previous certificate, but not the new one.
+fn check_renewal(
+    properties: &Properties,
+    previous: &Arc<Identities>,
+    new: &Arc<Identities>,
+) -> Result<(), String> {
+    let chains = |all: &Identities| Vec::from_iter(all.entries.iter().map(|one| one.cert.clone()));
+    let Some(host) = properties.get(NODE_HOST).filter(|_| chains(previous) != chains(new)) else {
+        return Ok(());
+    };
+    match connect_as_nodes(properties, Some(new), host) {
+        Err(why) if connect_as_nodes(properties, Some(previous), host).is_ok() => Err(format!(
+            "{}: the other nodes would reject the new certificate: {why}; to change the CA, first \
+             add the new one to the truststore of every node",
+            new.label
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Returns one line for each reason why peers will reject a listener's own certificates.
@@ -219,17 +254,4 @@ fn check_store_types(properties: &Properties) -> Result<(), String> {
         })?;
     }
     Ok(())
-}
-
-/// Whether `ssl.endpoint.identification.algorithm` enables host name verification. For this setting
-/// alone, an empty value differs from no value: it turns the verification off.
-pub(crate) fn verifies_host_name(properties: &Properties) -> Result<bool, String> {
-    let name = "ssl.endpoint.identification.algorithm";
-    match properties.get(name).map(|value| value.trim().to_ascii_lowercase()).as_deref() {
-        None | Some("https") => Ok(true),
-        Some("" | "none") => Ok(false),
-        Some(_) => Err(format!(
-            "{name}: the value is not supported; use https, or an empty value to turn host name verification off"
-        )),
-    }
 }

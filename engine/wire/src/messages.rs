@@ -519,23 +519,6 @@ message! {
         is_super_user: bool = false, 0.. in 10_003,
     }
 }
-message! {
-    /// The outcome of a new connection from one node of a cluster to another.
-    NodeConnection {
-        from_id: i32 = -1, _,
-        from_controller: bool = false, _,
-        to_id: i32 = -1, _,
-        to_controller: bool = false, _,
-        address: String = String::new(), _,
-        // Empty if the connection succeeded.
-        error: String = String::new(), _,
-        // Whether the peer responded, but TLS, SASL or authorization failed.
-        is_rejected: bool = false, _,
-        // How the peer's authorizer sees the connecting node, unless that is a super user.
-        acl_principal: String = String::new(), _,
-        acl_host: String = String::new(), _,
-    }
-}
 
 #[cfg(test)]
 mod tests {

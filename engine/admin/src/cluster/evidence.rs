@@ -13,6 +13,7 @@ use crate::offsets::Partition;
 use client::Cluster;
 use model::ErrorCode;
 use std::collections::BTreeMap;
+use std::time::Duration;
 use wire::ApiKey;
 use wire::messages::{
     DescribeClusterBroker, HiddenTopic, MetadataBroker, MetadataPartition, MetadataResponse,
@@ -43,6 +44,13 @@ impl Evidence {
         let metadata = cluster.metadata(None).await?;
         let probes = &mut Probes::within(probe::limit(cluster.settings()));
         Self::complete(cluster, metadata, probes).await
+    }
+
+    /// As `gather`, with each broker's test of new connections to the other nodes.
+    pub(super) async fn with_peer_tests(cluster: &mut Cluster) -> Result<Self, String> {
+        let metadata = cluster.metadata(None).await?;
+        let probes = Probes::within(probe::limit(cluster.settings()));
+        Self::complete(cluster, metadata, &mut probes.testing_peers(Duration::ZERO)).await
     }
 
     /// As `gather`, from the metadata of all topics that `cluster` has just returned.

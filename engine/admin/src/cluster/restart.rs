@@ -6,7 +6,6 @@ use super::known::{
     CURRENT_WITHIN_MS, describe_quorum, effective_min_isr, min_isr_by_topic, now_ms,
     out_of_sync_replicas, print_note, registered,
 };
-use super::probe::{self, Probes};
 use super::{node_connections, reassignments};
 use crate::failures::join_failures;
 use crate::offsets::Partition;
@@ -204,10 +203,7 @@ pub(super) async fn check(
                 vec![("controllers".to_owned(), "no controller describes the quorum".to_owned())]
             }
         };
-        let probes = Probes::within(probe::limit(cluster.settings()));
-        let (metadata, mut probes) =
-            (cluster.metadata(None).await?, probes.testing_peers(Duration::ZERO));
-        let evidence = Evidence::complete(cluster, metadata, &mut probes).await?;
+        let evidence = Evidence::with_peer_tests(cluster).await?;
         evidence.check_permissions(|id| id == node)?;
         let (faults, mut all) = (evidence.faults(Some(node)), evidence.partitions);
         // Ignore shadow replicas, which are never in the ISR. If the controller cannot list them,

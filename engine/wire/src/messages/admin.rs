@@ -177,11 +177,28 @@ message! {
         reports_hidden: bool = false, 2.. in 10_006,
         hidden: Vec<HiddenTopic> = Vec::new(), 2.. in 10_007,
         // Only with `probe_ms`: the outcomes, and why the node keeps the earlier content of a TLS file.
-        connections: Vec<super::NodeConnection> = Vec::new(), 2.. in 10_008,
+        connections: Vec<NodeConnection> = Vec::new(), 2.. in 10_008,
         tls_failure: String = String::new(), 2.. in 10_009,
         // Only with `with_health`: the SCRAM user with which this broker connects to other brokers.
         scram_user: String = String::new(), 2.. in 10_010,
         scram_mechanism: i8 = 0, 2.. in 10_011,
+    }
+}
+message! {
+    /// The outcome of a new connection from one node of a cluster to another.
+    NodeConnection {
+        from_id: i32 = -1, _,
+        from_controller: bool = false, _,
+        to_id: i32 = -1, _,
+        to_controller: bool = false, _,
+        address: String = String::new(), _,
+        // Empty if the connection succeeded.
+        error: String = String::new(), _,
+        // Whether the peer responded, but TLS, SASL or authorization failed.
+        is_rejected: bool = false, _,
+        // How the peer's authorizer sees the connecting node, unless that is a super user.
+        acl_principal: String = String::new(), _,
+        acl_host: String = String::new(), _,
     }
 }
 message! {
