@@ -88,6 +88,18 @@ fn uncovered<'a>(deny: &Acl, before: &Acls, after: &'a Acls) -> Option<&'a Acl> 
     })
 }
 
+/// Whether the removed ACL's resource keeps no ACL, and some request for it was denied before.
+fn opens(removed: &Acl, before: &Acls, after: &Acls) -> bool {
+    let (principal, host, name) = example(removed);
+    [(OTHER, OTHER), (principal, host)].into_iter().any(|(principal, host)| {
+        let who = Identity { principal: principal.to_owned(), host: host.to_owned() };
+        OPERATIONS.iter().filter(|(_, one)| applies(*one, removed.kind)).any(|(_, one)| {
+            let decide = |acls: &Acls| acls.decide(&who, *one, removed.kind, &name);
+            (decide(before), decide(after)) == (Some(false), None)
+        })
+    })
+}
+
 /// Says how the removal of an ACL widens access, if it does.
 pub(super) fn widening(
     removed: &Acl,
@@ -95,10 +107,7 @@ pub(super) fn widening(
     after: &Acls,
     allows_if_no_acl: Option<bool>,
 ) -> Option<String> {
-    let (nobody, resources) =
-        (Identity { principal: String::new(), host: String::new() }, names::resources(removed));
-    let is_last =
-        after.decide(&nobody, Operation::All, removed.kind, &example(removed).2).is_none();
+    let (resources, is_last) = (names::resources(removed), opens(removed, before, after));
     let allow = if removed.allows { None } else { uncovered(removed, before, after) };
     let effect = match (allows_if_no_acl, allow) {
         (Some(true), _) if is_last => {
