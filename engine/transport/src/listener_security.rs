@@ -5,7 +5,7 @@ use crate::authenticator::{Login, LoginLimits};
 use crate::names::{NameRules, owner_of};
 use crate::rehearsal::check_host_name;
 use crate::reload::Reloadable;
-use crate::tls::{Loaded, connect_as_nodes, listener_tls};
+use crate::tls::{Loaded, connect_as_nodes, listener_tls, principal_of};
 use crate::token_validator::TokenValidator;
 use crate::trust::rejected_peer::{CertificateName, RejectedPeer};
 use crate::trust::usage::Role;
@@ -110,10 +110,12 @@ impl ListenerSecurity {
         }
     }
 
-    /// Whether the listener requests certificates from its clients.
+    /// The principal of a client with the listener's own certificate, if certificates decide that.
     #[must_use]
-    pub fn verifies_clients(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.current().stores.truststore.is_some())
+    pub fn own_principal(&self) -> Option<String> {
+        let tls = self.tls.as_ref().filter(|_| self.sasl.is_none())?;
+        let loaded = Some(tls.current()).filter(|loaded| loaded.stores.truststore.is_some())?;
+        principal_of(&tls.settings(), &loaded.stores).ok()
     }
 
     /// Why a peer that connects to `host` would reject the certificate in the keystore. A node
@@ -122,9 +124,11 @@ impl ListenerSecurity {
     pub fn rejection_by_peers(&self, host: &str, is_node: bool) -> Option<String> {
         let tls = self.tls.as_ref()?;
         match is_node {
-            true => {
-                connect_as_nodes(&tls.settings(), tls.current().stores.identities.as_ref(), host)
-            }
+            true => connect_as_nodes(
+                &tls.as_node(&tls.settings()),
+                tls.current().stores.identities.as_ref(),
+                host,
+            ),
             false => check_host_name(&tls.settings(), host),
         }
         .err()
@@ -144,7 +148,7 @@ impl ListenerSecurity {
         let sasl = self.sasl.as_ref().filter(|sasl| by_sasl(&sasl.current()).is_none());
         let by_tls = tls.and_then(|tls| {
             // The other nodes still have certificates like the present one.
-            let (settings, present) = (tls.with_overrides(&of_tls), tls.current());
+            let (settings, present) = (tls.as_node(&tls.with_overrides(&of_tls)), tls.current());
             let connect = |keystore| connect_as_nodes(&settings, keystore, host).err();
             connect(None).or_else(|| connect(present.stores.identities.as_ref()))
         });

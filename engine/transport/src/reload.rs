@@ -4,7 +4,7 @@
 //! The lock protects only the exchange of a pointer, and no thread holds it while it reads a file.
 #![allow(clippy::disallowed_types)]
 
-use crate::ssl_settings::{LOCATIONS, NODE_HOST};
+use crate::ssl_settings::LOCATIONS;
 use runtime::clock::{self, Nanos};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -46,8 +46,8 @@ pub(crate) struct Reloadable<T> {
     state: Mutex<State<T>>,
     /// The number of times that the value was rebuilt from changed files.
     version: AtomicU64,
-    /// The host by which other nodes know the owner of the keystore, if they verify it.
-    pub(crate) node_host: OnceLock<String>,
+    /// What other nodes require of the keystore, as further settings, if they verify it.
+    pub(crate) of_node: OnceLock<BTreeMap<String, String>>,
 }
 
 struct State<T> {
@@ -97,8 +97,8 @@ impl<T> Reloadable<T> {
             failure: None,
             looked_at: clock::now(),
         };
-        let (properties, node_host) = (properties.clone(), OnceLock::new());
-        Ok(Self { properties, make, state: state.into(), version: 0.into(), node_host })
+        let (properties, of_node) = (properties.clone(), OnceLock::new());
+        Ok(Self { properties, make, state: state.into(), version: 0.into(), of_node })
     }
 
     fn state(&self) -> MutexGuard<'_, State<T>> {
@@ -114,6 +114,15 @@ impl<T> Reloadable<T> {
         overrides: &BTreeMap<String, String>,
     ) -> BTreeMap<String, String> {
         self.properties.clone().into_iter().chain(overrides.clone()).collect()
+    }
+
+    /// Adds what other nodes require of the keystore to these settings.
+    pub(crate) fn as_node(&self, settings: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+        settings
+            .clone()
+            .into_iter()
+            .chain(self.of_node.get().cloned().unwrap_or_default())
+            .collect()
     }
 
     /// Builds the value that these overrides of the static settings would give.
@@ -221,9 +230,8 @@ impl<T> Reloadable<T> {
         let stamp = stamp_of(&settings);
         let (previous, mut problems) = (self.current(), Problems::default());
         // A keystore that a dynamic setting names was checked when it was set.
-        let host = self.node_host.get().filter(|_| !self.state().is_outdated);
-        let mut checked = (*settings).clone();
-        checked.extend(host.map(|host| (NODE_HOST.to_owned(), host.clone())));
+        let is_dynamic_change = self.state().is_outdated;
+        let checked = if is_dynamic_change { (*settings).clone() } else { self.as_node(&settings) };
         let created = self.build(&checked, Some(&previous), &mut problems);
         let mut state = self.state();
         if !Arc::ptr_eq(&settings, &state.settings) {

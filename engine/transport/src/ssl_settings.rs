@@ -90,8 +90,11 @@ fn may_be_key_material(value: &str) -> bool {
     is_suspect && !Path::new(value).exists()
 }
 
-/// The advertised host of a listener between nodes. A reload adds it to the `ssl.*` settings.
+/// The advertised host of a listener between nodes. The checks of a keystore find it among the
+/// `ssl.*` settings.
 pub(crate) const NODE_HOST: &str = "weir.node.host";
+/// The principals among which the certificate's must stay, in the syntax of `super.users`.
+pub(crate) const NODE_PRINCIPALS: &str = "weir.node.principals";
 
 /// Whether `ssl.endpoint.identification.algorithm` enables host name verification. For this setting
 /// alone, an empty value differs from no value: it turns the verification off.

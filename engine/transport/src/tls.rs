@@ -2,10 +2,10 @@
 
 use crate::cipher_suites;
 use crate::identity::Identities;
-use crate::names::owner_of;
+use crate::names::{NameRules, owner_of};
 use crate::rehearsal::handshake;
 use crate::reload::Problems;
-use crate::ssl_settings::{NODE_HOST, Properties, get, verifies_host_name};
+use crate::ssl_settings::{NODE_HOST, NODE_PRINCIPALS, Properties, get, verifies_host_name};
 use crate::trust::truststore::Truststore;
 use crate::trust::usage::Role;
 use crate::trust::verifiers::{ClientVerifier, ServerVerifier};
@@ -178,7 +178,19 @@ pub(crate) fn connect_as_nodes(
 ) -> Result<(), String> {
     let server = listener_tls_with(properties, keystore, None, &mut Problems::default())?;
     let client = client_tls_with(properties, keystore, None, &mut Problems::default())?;
-    handshake(Arc::clone(&server.config), Arc::clone(&client.config), host)
+    handshake(Arc::clone(&server.config), Arc::clone(&client.config), host)?;
+    let Some(allowed) = properties.get(NODE_PRINCIPALS) else { return Ok(()) };
+    match principal_of(properties, &server.stores)? {
+        principal if allowed.split(';').any(|one| one == principal) => Ok(()),
+        principal => Err(format!("its principal {principal} is not in super.users")),
+    }
+}
+
+/// The principal that a listener with these settings derives from its own certificate.
+pub(crate) fn principal_of(properties: &Properties, stores: &Stores) -> Result<String, String> {
+    let leaf = stores.identities.as_ref().and_then(|all| all.entries.first()?.cert.first());
+    let rules = NameRules::read(get(properties, "ssl.principal.mapping.rules").unwrap_or(""))?;
+    Ok(format!("User:{}", rules.name(&owner_of(leaf.ok_or("the keystore is empty")?)?)?))
 }
 
 /// Checks a changed keystore before a reload uses it. The node's own truststore and CRLs stand in for

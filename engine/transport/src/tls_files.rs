@@ -2,6 +2,7 @@
 //! see them.
 
 use crate::reload::Reloadable;
+use crate::ssl_settings::{NODE_HOST, NODE_PRINCIPALS, Properties};
 use crate::tls::Loaded;
 use crate::trust::revocation::CrlStatus;
 use crate::trust::truststore::Truststore;
@@ -32,7 +33,7 @@ pub(crate) trait Files: Send + Sync {
     fn failure(&self) -> Option<String>;
     fn version(&self) -> u64;
     fn truststore(&self) -> Option<Arc<Truststore>>;
-    fn set_node_host(&self, host: &str);
+    fn set_of_node(&self, settings: Properties);
 }
 
 impl<C: Send + Sync> Files for Reloadable<Loaded<C>> {
@@ -60,8 +61,8 @@ impl<C: Send + Sync> Files for Reloadable<Loaded<C>> {
         self.current().stores.truststore.clone()
     }
 
-    fn set_node_host(&self, host: &str) {
-        let _ = self.node_host.set(host.to_owned());
+    fn set_of_node(&self, settings: Properties) {
+        let _ = self.of_node.set(settings);
     }
 }
 
@@ -85,9 +86,11 @@ impl TlsFiles {
     }
 
     /// Makes reloads keep the previous keystore if other nodes, which know this one as `host`, would
-    /// reject the new one.
-    pub fn guard_keystore(&self, host: &str) {
-        self.0.set_node_host(host);
+    /// reject the new one. With `super_users`, its principal must be one of them.
+    pub fn guard_keystore(&self, host: &str, super_users: Option<&str>) {
+        let all = [(NODE_HOST, Some(host)), (NODE_PRINCIPALS, super_users)].into_iter();
+        let given = all.filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
+        self.0.set_of_node(given.collect());
     }
 
     /// Why the last reload could not use a file.

@@ -94,6 +94,10 @@ impl Advertised {
 fn guard_keystores(config: &Config) -> Vec<Advertised> {
     let (member, controller) = (config.member.as_ref(), config.controller.as_ref());
     let has_peers = controller.is_none_or(|here| !here.is_sole);
+    let mut settings = config.set.iter();
+    let uses_client_auth = settings.any(|(name, value)| {
+        name.ends_with("ssl.client.auth") && !value.eq_ignore_ascii_case("none")
+    });
     let mut listeners = Vec::new();
     for (setting, security) in config.served_listeners() {
         let Some(files) = security.tls_files() else { continue };
@@ -106,9 +110,18 @@ fn guard_keystores(config: &Config) -> Vec<Advertised> {
         let replicates = member.filter(|member| has_peers && member.listener == name);
         clients.extend(replicates.map(|member| &member.to_brokers));
         let is_between_nodes = !clients.is_empty();
-        let presenting = clients.iter().filter(|_| security.verifies_clients());
+        // A broker without a controller listener presents its certificate to the controllers.
+        let to_controllers = replicates.filter(|_| controller.is_none() && uses_client_auth);
+        clients.extend(to_controllers.map(|member| &member.to_controllers));
+        let super_users = config.authorizer.as_ref().map(|authorizer| &authorizer.super_users);
+        let super_users = super_users
+            .filter(|all| security.own_principal().is_some_and(|own| all.contains(&own)))
+            .map(|all| Vec::from_iter(all.iter().map(String::as_str)).join(";"));
+        let presenting = clients.iter().filter(|_| uses_client_auth);
         let guarded = presenting.filter_map(|client| client.tls_files());
-        guarded.chain(is_between_nodes.then_some(files)).for_each(|one| one.guard_keystore(&host));
+        for files in guarded.chain(is_between_nodes.then_some(files)) {
+            files.guard_keystore(&host, super_users.as_deref());
+        }
         listeners.push(Advertised { name, host, security: security.clone(), is_between_nodes });
     }
     listeners

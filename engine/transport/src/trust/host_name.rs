@@ -40,10 +40,15 @@ pub(super) fn verify(
     }
     let names = dns_names.iter().map(|name| format!("DNS:{name}"));
     let names = names.chain(addresses.iter().map(|address| format!("IP:{address}")));
+    // The new certificate must keep its names, and a shell must not interpret them.
+    let is_plain =
+        |name: &String| name.chars().all(|c| c.is_ascii_alphanumeric() || ".:-_*".contains(c));
+    let kept: String =
+        names.clone().filter(is_plain).map(|name| format!(",{name}").replace('*', "\\*")).collect();
     let names: Vec<_> = names.chain(common_name.map(|name| format!("CN={name}"))).collect();
     Err(rejected(format!(
         "the certificate is not valid for host {text}, only for [{}]; connect by one of those \
-         names, or reissue it: {REISSUE} copy -extfile <(echo subjectAltName={kind}:{text})",
+         names, or reissue it: {REISSUE} copy -extfile <(echo subjectAltName={kind}:{text}{kept})",
         names.join(", ").escape_debug()
     )))
 }
