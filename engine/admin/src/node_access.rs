@@ -70,7 +70,7 @@ pub(crate) async fn of_acls(cluster: &Cluster, before: &Acls, after: &Acls) -> V
     let risk = |principal| {
         format!(
             "the nodes connect to each other as {principal}, which would lose its ClusterAction \
-             permission, so that replication stops; first add it to super.users on every node, \
+             permission, so that replication stops, and perhaps every change of ACLs; first add it to super.users on every node, \
              with a rolling restart"
         )
     };

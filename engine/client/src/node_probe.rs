@@ -48,6 +48,15 @@ pub async fn probe_node(
     match within(limit, exchange).await.unwrap_or_else(|| Err(timed_out())) {
         Ok(response) => {
             (link.acl_principal, link.acl_host) = (response.acl_principal, response.acl_host);
+            link.tls_failure = response.tls_failure;
+            if ![-1, link.to_id].contains(&response.node_id) {
+                link.error =
+                    format!("broker {} responds at its advertised address", response.node_id);
+            } else if link.from_controller && !link.acl_principal.is_empty() {
+                // Only the active controller has the ACLs, so a vote requires a super user.
+                link.error = format!("{} is not in super.users", link.acl_principal);
+            }
+            link.is_rejected = !link.error.is_empty();
             response.connections
         }
         Err(why) => {

@@ -20,14 +20,14 @@ pub(crate) async fn test_connections(node: &Node, probe_ms: i32) -> Vec<NodeConn
         ..Default::default()
     });
     let (mut links, settings) = (Vec::from_iter(links), settings(node));
-    let test = async |link: &mut NodeConnection| {
-        probe_node(link, &settings, limit, false).await;
-        // Only the active controller has the ACLs, so a vote requires a super user.
-        if !link.acl_principal.is_empty() {
-            link.error = format!("{} is not in super.users", link.acl_principal);
-            link.is_rejected = true;
-        }
-    };
+    let test = async |link| drop(probe_node(link, &settings, limit, false).await);
     runtime::all(links.iter_mut().map(&test).collect()).await;
     links
+}
+
+/// Why a node that is only a controller keeps the earlier content of a TLS file, or an empty text.
+pub(crate) fn tls_failure(node: &Node) -> String {
+    let listeners = node.settings.listeners.iter().filter(|_| !node.settings.is_broker);
+    let mut files = listeners.filter_map(|listener| listener.security.tls_files());
+    files.find_map(|files| files.failure()).unwrap_or_default()
 }

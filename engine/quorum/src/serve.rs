@@ -428,12 +428,16 @@ async fn describe_cluster(
         || !request.from_node && require(node, who, ApiKey::DescribeCluster, Operation::Alter)
     {
         let (acl_principal, acl_host) = (response.acl_principal, response.acl_host);
-        let connections = match request.from_node {
-            true => node_probe::test_connections(node, request.probe_ms).await,
-            false => Vec::new(),
+        response = DescribeClusterResponse {
+            acl_principal,
+            acl_host,
+            ..describe::cluster(node, listener, request)
         };
-        let described = describe::cluster(node, listener, request);
-        return DescribeClusterResponse { acl_principal, acl_host, connections, ..described };
+        if request.from_node {
+            response.connections = node_probe::test_connections(node, request.probe_ms).await;
+            response.tls_failure = node_probe::tls_failure(node);
+        }
+        return response;
     }
     let why =
         format!("{} is not authorized; if it is a node, add it to super.users", who.principal);

@@ -517,6 +517,9 @@ message! {
         connections: Vec<NodeConnection> = Vec::new(), 0.. in 10_002,
         // Only with `principal`.
         is_super_user: bool = false, 0.. in 10_003,
+        // Only with `from_node`: a broker's id, and why a controller refuses a changed TLS file.
+        node_id: i32 = -1, 0.. in 10_004,
+        tls_failure: String = String::new(), 0.. in 10_005,
     }
 }
 

@@ -61,7 +61,12 @@ pub(super) async fn describe_on(
     let send = async |Node { id, address }: &Node| {
         let known = open.borrow_mut().remove(address);
         let mut link = known.unwrap_or_else(|| Link::new(address, cluster.settings()));
-        let response = describe(&mut link, limit, peer_test_age).await;
+        let response = match describe(&mut link, limit, peer_test_age).await {
+            Ok(Ok(other)) if ![-1, *id].contains(&other.broker_id) => {
+                Err(format!("broker {} responds at its advertised address", other.broker_id))
+            }
+            response => response,
+        };
         found.borrow_mut().push((*id, link, response));
     };
     runtime::all(cluster.nodes().iter().map(&send).collect()).await;

@@ -6,18 +6,22 @@
 use super::disk_checks::{self, Responses};
 use super::hidden_topics;
 use super::known::{partitions_of, registered};
+use super::node_connections;
 use super::probe::{self, Controller, Probes};
 use crate::failures::join_failures;
 use crate::link::Link;
 use crate::offsets::Partition;
 use client::Cluster;
 use model::ErrorCode;
+use runtime::{clock, timer};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::ApiKey;
 use wire::messages::{
     DescribeClusterBroker, HiddenTopic, MetadataBroker, MetadataPartition, MetadataResponse,
 };
+
+const RETEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// The reasons against a verdict, each as a resource and an explanation.
 pub(super) type Reasons = Vec<(String, String)>;
@@ -37,6 +41,23 @@ pub(crate) struct Evidence {
     pub(crate) unreachable: BTreeMap<i32, String>,
     pub(crate) controller: Controller,
     pub(super) hidden: Vec<HiddenTopic>,
+}
+
+/// A connection also fails while its node is stopping or starting, so a failure that came quickly is
+/// tested a second time.
+async fn describe_brokers(
+    cluster: &Cluster,
+    links: &mut BTreeMap<String, Link>,
+    limit: Duration,
+    peer_test_age: Option<Duration>,
+) -> (Responses, BTreeMap<i32, String>) {
+    let retry_by = clock::now() + limit / 4;
+    let first = disk_checks::describe_on(cluster, links, limit, peer_test_age).await;
+    if clock::now() > retry_by || !node_connections::has_failure(&first.0) {
+        return first;
+    }
+    timer::sleep(RETEST_PAUSE.min(limit / 4)).await;
+    disk_checks::describe_on(cluster, links, limit, peer_test_age).await
 }
 
 impl Evidence {
@@ -75,12 +96,7 @@ impl Evidence {
         let link = link.unwrap_or_else(|| Link::new(&address, cluster.settings()));
         let (controller, (disks, unreachable)) = runtime::both(
             probe::controller(probes.controller.insert(link), probes.limit),
-            disk_checks::describe_on(
-                cluster,
-                &mut probes.brokers,
-                probes.limit,
-                probes.peer_test_age,
-            ),
+            describe_brokers(cluster, &mut probes.brokers, probes.limit, probes.peer_test_age),
         )
         .await;
         disk_checks::remove_offline_replicas(&disks, &mut partitions);

@@ -5,7 +5,7 @@
 
 use super::check::{Check, Outcome};
 use super::disk_checks::{Responses, unchecked};
-use super::evidence::Reasons;
+use std::collections::BTreeMap;
 use wire::messages::NodeConnection;
 
 const REMEDY: &str = "undo the last change of the nodes' user, ACLs, certificates or firewall, and \
@@ -23,6 +23,23 @@ fn failures(responses: &Responses) -> impl Iterator<Item = &NodeConnection> {
     all(responses).filter(move |link| link.is_rejected || !link.error.is_empty() && is_up(link))
 }
 
+/// Whether a failure counts.
+pub(super) fn has_failure(responses: &Responses) -> bool {
+    failures(responses).next().is_some()
+}
+
+fn remedy(link: &NodeConnection) -> &'static str {
+    if link.is_rejected { REMEDY } else { "check the firewall and advertised.listeners" }
+}
+
+/// Why each node runs with the earlier content of a TLS file, by its id.
+fn tls_failures(responses: &Responses) -> BTreeMap<i32, &str> {
+    let of_brokers =
+        responses.iter().filter_map(|(id, one)| Some((*id, &*one.as_ref().ok()?.tls_failure)));
+    let of_controllers = all(responses).map(|link| (link.to_id, &*link.tls_failure));
+    of_brokers.chain(of_controllers).filter(|(_, why)| !why.is_empty()).collect()
+}
+
 fn ends(link: &NodeConnection) -> String {
     let role = |is_controller| if is_controller { "controller" } else { "broker" };
     let to = if link.to_id < 0 { link.address.clone() } else { link.to_id.to_string() };
@@ -34,44 +51,48 @@ fn ends(link: &NodeConnection) -> String {
 pub(super) fn check(responses: &Responses) -> Option<Check> {
     all(responses).next()?;
     let failed = Vec::from_iter(failures(responses).map(ends));
-    let first = failures(responses).next().map_or("", |link| &link.error);
+    let explain =
+        |link: &NodeConnection| format!("the first fails with: {}; {}", link.error, remedy(link));
     let succeeded = all(responses).filter(|link| link.error.is_empty()).count();
     let check = Check::of(
         "node-connections",
         &failed,
         format!("{succeeded} new connections succeeded"),
-        &format!("the first fails with: {first}; {REMEDY}"),
+        &failures(responses).next().map(explain).unwrap_or_default(),
     );
     Some(check.unless_unknown(unchecked(responses)))
 }
 
-/// A warning for the brokers that run with the earlier content of a TLS file, if there are any.
+/// A warning for the nodes that run with the earlier content of a TLS file, if there are any.
 pub(super) fn tls_check(responses: &Responses) -> Option<Check> {
-    let failing = responses.iter().filter_map(|(id, response)| {
-        let why = &response.as_ref().ok()?.tls_failure;
-        (!why.is_empty()).then(|| (format!("broker {id}"), why.as_str()))
-    });
-    let (brokers, causes): (Vec<_>, Vec<_>) = failing.unzip();
-    Some(Check::of("tls-files", &brokers, String::new(), causes.first()?).at_most(Outcome::Warning))
+    let failing = tls_failures(responses);
+    let nodes = Vec::from_iter(failing.keys().map(|id| format!("node {id}")));
+    let check = Check::of("tls-files", &nodes, String::new(), failing.values().next()?);
+    Some(check.at_most(Outcome::Warning))
 }
 
 /// The reasons against a restart of `node`, after which its peers and it need new connections.
 /// The node's own connections do not count if it `is_degraded`, because the restart may be their
 /// remedy and then takes no replica out of an ISR.
-pub(super) fn against_restart(responses: &Responses, node: i32, is_degraded: bool) -> Reasons {
+pub(super) fn against_restart(
+    responses: &Responses,
+    node: i32,
+    is_degraded: bool,
+) -> Vec<(String, String)> {
     let counts = |link: &&NodeConnection| {
         let is_own = link.from_id == node || link.to_id == node;
         !is_own || link.is_rejected && !is_degraded
     };
+    let is_cause = failures(responses).all(|link| link.from_id == node || link.to_id == node);
     let reason = |link: &NodeConnection| {
-        (ends(link), format!("a new connection fails: {}; {REMEDY}", link.error))
+        let own = "; if this node's own file is wrong, correct it and restart without this check";
+        let hint = if is_cause { own } else { "" };
+        (ends(link), format!("a new connection fails: {}; {}{hint}", link.error, remedy(link)))
     };
     let mut reasons = Vec::from_iter(failures(responses).filter(counts).map(reason));
-    if let Some(Ok(own)) = responses.get(&node)
-        && !own.tls_failure.is_empty()
-    {
-        let why = format!("a restart would load a TLS file that it refuses: {}", own.tls_failure);
-        reasons.push((format!("broker {node}"), why));
+    if let Some(why) = tls_failures(responses).get(&node) {
+        let why = format!("a restart would load a TLS file that it refuses: {why}");
+        reasons.push((format!("node {node}"), why));
     }
     reasons
 }

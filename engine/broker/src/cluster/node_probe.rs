@@ -80,12 +80,18 @@ async fn to_controllers(
     deadline: Nanos,
 ) -> Vec<NodeConnection> {
     let (image, own) = (shard.image(), shard.node.id());
+    let from_controller = shard.node.config.controller.as_ref().is_some_and(|here| !here.is_sole);
     let is_first = image.brokers.iter().all(|(id, one)| *id >= own || one.is_fenced);
     let (settings, found) = (settings_by(shard, &member.to_controllers), RefCell::new(Vec::new()));
     let test = async |address: &String| {
         let (from_id, address) = (own.0, address.clone());
-        let mut link =
-            NodeConnection { from_id, to_controller: true, address, ..Default::default() };
+        let mut link = NodeConnection {
+            from_id,
+            from_controller,
+            to_controller: true,
+            address,
+            ..Default::default()
+        };
         let relayed = probe_node(&mut link, &settings, time_until(deadline), is_first).await;
         found.borrow_mut().push((link, relayed));
     };

@@ -182,6 +182,8 @@ message! {
         // Only with `with_health`: the SCRAM user with which this broker connects to other brokers.
         scram_user: String = String::new(), 2.. in 10_010,
         scram_mechanism: i8 = 0, 2.. in 10_011,
+        // Only with `with_health`, from a broker in a cluster.
+        broker_id: i32 = -1, 2.. in 10_012,
     }
 }
 message! {
@@ -199,6 +201,8 @@ message! {
         // How the peer's authorizer sees the connecting node, unless that is a super user.
         acl_principal: String = String::new(), _,
         acl_host: String = String::new(), _,
+        // Why the peer, if it is only a controller, refuses a changed TLS file.
+        tls_failure: String = String::new(), _,
     }
 }
 message! {

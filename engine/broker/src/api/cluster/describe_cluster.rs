@@ -56,6 +56,7 @@ pub(crate) async fn handle(
     if !body.from_node {
         return Ok(response);
     }
+    response.node_id = node.id().0;
     if let Some(one) = sender.filter(|one| guard.is_some() && !is_super(&one.identity.principal)) {
         let Identity { principal, host } = (*one.identity).clone();
         (response.acl_principal, response.acl_host) = (principal, host);

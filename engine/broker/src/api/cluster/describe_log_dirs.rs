@@ -117,6 +117,9 @@ async fn add_health(
     if let Some((hash, user)) = member.and_then(|member| member.to_brokers.scram_user()) {
         (response.scram_mechanism, response.scram_user) = (hash.number(), user);
     }
+    if held.node().is_in_cluster() {
+        response.broker_id = held.node().id().0;
+    }
     response.has_store = held.node().tiers();
     response.tiering_pause = held.tiering_stalls().await;
     let scrubbed = held.node().scrub.state();
