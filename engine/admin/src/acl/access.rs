@@ -114,7 +114,7 @@ pub(super) fn widening(
             format!("{resources} keeps no ACL, so {OPEN} admits every client")
         }
         (_, Some(allow)) => format!(
-            "{} then takes effect; to keep the DENY, add --permission allow",
+            "{} then takes effect; --permission allow selects no DENY",
             names::phrase(allow)
         ),
         (None, _) if is_last => {

@@ -108,6 +108,8 @@ fn warn_of_no_match(filter: &Filter<'_>, kept: &[Acl]) {
         named.map(|(name, kind)| format!("{} {name}", names::of_kind(kind))),
         Operation::of(filter.operation)
             .map(|one| format!("operation {}", names::of_operation(one))),
+        filter.host.map(|host| format!("host {host}")),
+        (filter.permission != ANY_NUMBER).then(|| "this permission".to_owned()),
     ];
     let hint = kept.iter().find(is_similar).map_or_else(
         || "see `weir acl list`".to_owned(),
@@ -116,6 +118,8 @@ fn warn_of_no_match(filter: &Filter<'_>, kept: &[Acl]) {
         },
     );
     let parts = Vec::from_iter(parts.into_iter().flatten());
+    let is_untyped = filter.principal.is_some_and(|principal| !principal.contains(':'));
+    let hint = if is_untyped { "write the principal as User:NAME" } else { &hint };
     warn(&format!("no ACL matches the filter for {}; {hint}", parts.join(", ")));
 }
 
