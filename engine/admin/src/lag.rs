@@ -77,6 +77,11 @@ fn warn_of_unread(group: &str, total: Total) {
     if let Some(deleted @ 1..) = total.deleted {
         warn(&format!("group {group}: {deleted} records were deleted before the group read them"));
     }
+    if total.is_ahead {
+        warn(&format!(
+            "group {group}: a committed offset is beyond the log end, so its consumer will reset it"
+        ));
+    }
     if let Some(records @ 1..) = total.uncommitted {
         warn(&format!(
             "group {group}: the lag omits {records} records in partitions without a committed offset"

@@ -28,6 +28,8 @@ pub struct Lag {
     pub deleted: Option<i64>,
     /// The offsets in the log if the group has no committed offset, and otherwise 0.
     pub uncommitted: Option<i64>,
+    /// Whether the committed offset is beyond the end, so that a consumer will reset it.
+    pub is_ahead: bool,
 }
 
 impl Lag {
@@ -42,6 +44,7 @@ impl Lag {
                 records: reported_lag.or(between(committed, end)),
                 deleted: between(committed, start),
                 uncommitted: Some(0),
+                is_ahead: end.is_some() && committed > end,
             },
         }
     }
@@ -67,6 +70,8 @@ pub struct Total {
     pub uncommitted: Option<i64>,
     /// The number of unavailable partitions.
     pub unavailable: usize,
+    /// Whether a committed offset is beyond the end of its partition.
+    pub is_ahead: bool,
 }
 
 impl Total {
@@ -84,13 +89,14 @@ impl Total {
             uncommitted: sum(|lag| lag.uncommitted)
                 .filter(|_| unavailable.clone().all(|lag| lag.is_committed)),
             unavailable: unavailable.count(),
+            is_ahead: lags.clone().any(|lag| lag.is_ahead),
         }
     }
 
     /// Whether `records` covers every record that the group may have left to read.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        self.records.is_some() && self.uncommitted == Some(0)
+        self.records.is_some() && self.uncommitted == Some(0) && !self.is_ahead
     }
 }
 
@@ -99,12 +105,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn total_is_complete_unless_a_partition_is_unavailable_or_has_records_without_a_commit() {
+    fn total_is_complete_unless_a_partition_is_unavailable_ahead_or_has_records_without_a_commit() {
         let lag =
             |committed, start, end| Lag::of(Offsets { committed, start, end, reported_lag: None });
         for (other, expected) in [
             (lag(Some(1), Some(3), Some(3)), (Some(7), Some(0), true)),
-            (lag(Some(9), None, Some(3)), (Some(5), Some(0), true)),
+            (lag(Some(9), None, Some(3)), (Some(5), Some(0), false)),
             (lag(None, Some(3), Some(3)), (Some(5), Some(0), true)),
             (lag(None, Some(3), Some(10)), (Some(5), Some(7), false)),
             (lag(Some(-1), Some(3), Some(10)), (Some(5), Some(7), false)),

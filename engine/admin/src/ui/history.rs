@@ -61,14 +61,15 @@ impl History {
 
 /// The point of each series in a sample. The cluster's rate leaves out internal topics.
 pub(super) fn points(snapshot: &Snapshot) -> BTreeMap<Series, Point> {
-    let mut points = BTreeMap::new();
+    let (mut points, mut is_complete) = (BTreeMap::new(), snapshot.has_all_groups());
     for (name, group) in &snapshot.groups {
         let Summary { lag, rate_in, rate_out, .. } = Summary::of(snapshot, group);
+        is_complete &= lag.unavailable == 0 && group.error.is_none();
         points.insert(Series::Group(name.clone()), Point { lag: lag.records, rate_in, rate_out });
     }
     let external = snapshot.topics.values().filter(|topic| !topic.is_internal);
     let cluster = Point {
-        lag: total(points.values().map(|point| point.lag)),
+        lag: total(points.values().map(|point| point.lag)).filter(|_| is_complete),
         rate_in: total(external.map(|topic| topic.rate())),
         rate_out: total(points.values().map(|point| point.rate_out)),
     };

@@ -55,9 +55,11 @@ impl Summary {
         let positions = || group.partitions.values();
         let logs = || group.partitions.keys().filter_map(|id| snapshot.partition(id));
         let most_lag = group.partitions.iter().max_by_key(|(_, position)| position.lag.records);
+        let lag = Total::of(positions().map(|position| position.lag));
+        let age = positions().filter_map(|position| position.lag_seconds).reduce(f64::max);
         Self {
-            lag: Total::of(positions().map(|position| position.lag)),
-            lag_seconds: positions().filter_map(|position| position.lag_seconds).reduce(f64::max),
+            lag,
+            lag_seconds: age.filter(|seconds| *seconds > 0.0 || lag.unavailable == 0),
             rate_in: total(logs().map(|log| log.rate)),
             rate_out: total(positions().map(|position| position.rate)),
             members: group.members.as_ref().map(Vec::len),
@@ -144,6 +146,9 @@ impl Summary {
                 "{} records are in partitions without a committed offset",
                 grouped(many)
             )),
+        }
+        if self.lag.is_ahead {
+            details.push("a committed offset is beyond the log end".to_owned());
         }
         details.extend(self.rate_in.map(|value| format!("{} in", rate(value))));
         details.extend(self.rate_out.map(|value| format!("{} out", rate(value))));

@@ -122,6 +122,13 @@ pub(super) fn total<T: Add<Output = T>>(values: impl Iterator<Item = Option<T>>)
 }
 
 impl Snapshot {
+    /// Whether every coordinator has listed its groups.
+    pub(super) fn has_all_groups(&self) -> bool {
+        let offsets = self.topics.get("__consumer_offsets").into_iter();
+        self.brokers.values().all(|broker| broker.error.is_none())
+            && offsets.flat_map(|topic| topic.partitions.values()).all(|one| one.leader.is_some())
+    }
+
     pub(super) fn partition(&self, (topic, index): &PartitionId) -> Option<&Partition> {
         self.topics.get(topic)?.partitions.get(index)
     }

@@ -16,6 +16,7 @@ pub(super) fn list(console: &Console) -> Value {
     let groups = by_lag(console, &snapshot, |_| true);
     json!({
         "groups": groups.iter().map(|group| row(console, group)).collect::<Value>(),
+        "is_complete": snapshot.has_all_groups(),
         "commands": [command(console, &["group", "lag"], &[])],
     })
 }

@@ -25,7 +25,7 @@ export const groupTable = (page, groups, emptyText) =>
   ]);
 
 export const groups = (page, data) => [
-  heading("Groups", plural(data.groups.length, "group"), filterBox(page, "Filter groups")),
+  heading("Groups", plural(data.groups.length, "group") + (data.is_complete ? "" : ", without those of unavailable coordinators"), filterBox(page, "Filter groups")),
   card(null, null, groupTable(page, data.groups.filter((group) => matchesFilter(page, group.name)), "No group matches.")),
 ];
 
