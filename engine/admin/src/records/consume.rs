@@ -7,6 +7,7 @@ use super::display::Layout;
 use super::flags::ConsumeFlags;
 use super::printer::Printer;
 use super::source::Source;
+use super::topic_identity::TopicIdentity;
 use super::topic_lookup::brokers_for;
 use crate::failures::{THROTTLED, report};
 use crate::view::warn;
@@ -73,7 +74,15 @@ pub(super) async fn run(
     let Some(mut consumer) = until_signal(signals.as_ref(), opening).await.transpose()? else {
         return Ok(());
     };
-    let consumed = until_signal(signals.as_ref(), consumer.consume()).await.unwrap_or(Ok(()));
+    let consume = async {
+        if consumer.flags.is_following() || consumer.flags.group.is_some() {
+            return consumer.consume().await;
+        }
+        let identity = TopicIdentity::of(bootstrap, settings, consumer.flags.topics.clone()).await;
+        runtime::race(consumer.consume(), identity.watch()).await?;
+        identity.check().await
+    };
+    let consumed = until_signal(signals.as_ref(), consume).await.unwrap_or(Ok(()));
     let closed = until_signal(signals.as_ref(), consumer.close()).await;
     consumed.and(closed.unwrap_or_else(|| Err("interrupted during the last commit".to_owned())))
 }

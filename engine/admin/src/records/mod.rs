@@ -14,6 +14,7 @@ mod produce;
 mod restore_check;
 mod source;
 mod template;
+mod topic_identity;
 mod topic_lookup;
 mod uncommitted;
 
