@@ -79,6 +79,8 @@ pub(crate) async fn open(
 pub struct Examined {
     /// The ACLs and users in the metadata log.
     pub secured: SecurityMetadata,
+    /// The id of the controller's cluster, or an empty text before it has one.
+    pub cluster_id: String,
     /// The corruption because of which the start would replicate the log from other controllers.
     pub corruption: Option<String>,
 }
@@ -99,7 +101,8 @@ pub async fn examine(settings: &Settings) -> Result<Examined, QuorumError> {
         (_, None) => {
             bootstrap::check_alone(settings, known.map_or("", |known| &known.cluster_id))?;
             let secured = SecurityMetadata::clone(&log.state_at(i64::MAX)?.secured);
-            return Ok(Examined { secured, corruption: None });
+            let cluster_id = known.map(|known| known.cluster_id.clone()).unwrap_or_default();
+            return Ok(Examined { secured, cluster_id, corruption: None });
         }
     };
     replicas(settings, known, &log, &why)?;

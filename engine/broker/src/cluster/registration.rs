@@ -233,6 +233,11 @@ fn check_cluster_id(shard: &Shard, cluster_id: &str) -> Result<(), BrokerError> 
         )));
     }
     let own = shard.node.member_of.get_or_init(|| cluster_id.to_owned());
+    check_same_cluster(own, cluster_id)
+}
+
+/// Checks that the cluster of the log directories is that of the controllers.
+pub(crate) fn check_same_cluster(own: &str, cluster_id: &str) -> Result<(), BrokerError> {
     if own != cluster_id {
         return Err(BrokerError::Configuration(format!(
             "log.dirs belongs to cluster {own}, but the controllers belong to cluster \

@@ -2,6 +2,7 @@
 //!
 //! It has no rule of its own. It takes no lock and changes no file, so the node may be running.
 
+use crate::cluster::registration::check_same_cluster;
 use crate::server::startup_checks::{Owner, Stored, check_stored, locate_metadata_log};
 use crate::server::{embedded_controller, host_limits};
 use crate::shard::node::check_enforces;
@@ -10,24 +11,27 @@ use quorum::ServedListener;
 use storage::directory::data_dirs;
 use wire::messages::ControllerListener;
 
-/// Checks that a start would accept the log directories and the metadata log. Returns a warning
-/// if the start would have to replicate the metadata log again.
+/// Checks that a start would accept the log directories and the metadata log. Returns the
+/// warnings of that start, each with its remedy.
 ///
 /// # Errors
 /// The text with which the start would fail.
-pub async fn examine_data(config: &Config) -> Result<Option<String>, String> {
+pub async fn examine_data(config: &Config) -> Result<Vec<(String, &'static str)>, String> {
     host_limits::check_directories(config).await?;
-    let mut owner = Owner::default();
+    let (mut owner, mut warnings) = (Owner::default(), Vec::new());
     if config.is_broker() {
         let found = data_dirs::examine(&config.data_dirs, config.node_id).await;
         let found = found.map_err(|error| error.to_string())?;
         let dirs = found.dirs.iter().map(|dir| dir.as_path()).collect();
         let stored = Stored { dirs, catalog: &found.catalog, random_id: found.cluster_id };
         owner = check_stored(config, &stored).await?;
+        let remedy =
+            "mount the missing volume and list it in log.dirs, unless you have replaced it";
+        warnings.extend(found.warning.map(|why| (why, remedy)));
     }
     let mut config = config.clone();
     locate_metadata_log(&mut config);
-    let Some(here) = &config.controller else { return Ok(None) };
+    let Some(here) = &config.controller else { return Ok(warnings) };
     let port = here.listener.advertised.as_ref().map(|at| at.port).filter(|port| *port > 0);
     let port = port.unwrap_or(here.listener.address.port());
     let (name, host) = (here.listener.name.clone(), here.listener.advertised_host());
@@ -36,5 +40,11 @@ pub async fn examine_data(config: &Config) -> Result<Option<String>, String> {
     let settings = embedded_controller::settings(&config, here, vec![first], String::new(), &owner);
     let found = quorum::examine(&settings).await?;
     check_enforces(&config, &found.secured)?;
-    Ok(found.corruption)
+    if let Some(own) = owner.member_of.as_ref().filter(|_| !found.cluster_id.is_empty()) {
+        check_same_cluster(own, &found.cluster_id).map_err(|error| error.to_string())?;
+    }
+    let remedy = "keep the other controllers running, from which a start replicates the metadata \
+                  log, and replace this disk";
+    warnings.extend(found.corruption.map(|why| (why, remedy)));
+    Ok(warnings)
 }

@@ -167,17 +167,12 @@ pub async fn find_within(
     let mut found = Found { dirs, failed, catalog: none, places, warnings, is_stored: true };
     is_behind |= found.place_partitions(&mut catalog, &listed).await;
     let ids: Vec<_> = found.dirs.iter().map(|found| found.dir.superblock().directory_id).collect();
-    let missing = catalog.directories.iter().filter(|id| !ids.contains(id)).count();
-    if missing > 0 {
-        found.warnings.push(format!(
-            "Log directories are missing; partitions that are in no other directory stay offline. \
-             missing={missing}"
-        ));
-    }
+    let missing = warning_of_missing(&catalog, &ids);
+    found.warnings.extend(missing.clone());
     let new: Vec<_> = ids.iter().filter(|id| !catalog.directories.contains(id)).copied().collect();
     is_behind |= !new.is_empty();
     catalog.directories.extend(new);
-    if missing == 0 && found.failed.is_empty() && !catalog.deleted.is_empty() && !is_behind {
+    if missing.is_none() && found.failed.is_empty() && !catalog.deleted.is_empty() && !is_behind {
         // Forget the deleted topics only when no directory holds them and no catalog file names
         // them. An outdated file could bring them back if the write below were interrupted.
         catalog.deleted.clear();
@@ -191,6 +186,17 @@ pub async fn find_within(
     Ok(found)
 }
 
+/// The warning for the directories of the catalog that are not among `ids`.
+fn warning_of_missing(catalog: &Catalog, ids: &[DirectoryId]) -> Option<String> {
+    let missing = catalog.directories.iter().filter(|id| !ids.contains(id)).count();
+    (missing > 0).then(|| {
+        format!(
+            "Log directories are missing; partitions that are in no other directory stay offline. \
+             missing={missing}"
+        )
+    })
+}
+
 /// What a start would find in the log directories.
 pub struct Examined {
     /// The usable directories. There is at least one.
@@ -199,6 +205,8 @@ pub struct Examined {
     pub cluster_id: Option<TopicId>,
     /// The merged catalog.
     pub catalog: Catalog,
+    /// The warning that the start would log about missing directories.
+    pub warning: Option<String>,
 }
 
 /// Applies the checks of `find` without a lock or a write, and without replaying the journals.
@@ -221,7 +229,10 @@ pub async fn examine(paths: &[PathBuf], node_id: BrokerId) -> Result<Examined, S
         dirs.iter().flat_map(|dir| runtime::fs::list(&dir.join("partitions"))).flatten();
     let has_partitions = names.any(|name| TopicPartition::parse(&name).is_some());
     let catalog = merge_catalogs(&dirs, has_partitions, &failed).await?.catalog;
-    Ok(Examined { dirs: dirs.into_iter().map(Path::to_owned).collect(), cluster_id, catalog })
+    let ids = usable.iter().filter_map(|(_, stored)| Some(stored.as_ref()?.directory_id));
+    let warning = warning_of_missing(&catalog, &Vec::from_iter(ids));
+    let dirs = dirs.into_iter().map(Path::to_owned).collect();
+    Ok(Examined { dirs, cluster_id, catalog, warning })
 }
 
 /// Determines which segments an older release wrote, before recovery or an append changes them.

@@ -30,15 +30,14 @@ pub(super) async fn check(config: &Config, findings: &Findings) {
     if is_accessible {
         // A running node can replace a file between two reads, so only a repeated result counts.
         let mut result = examine_data(config).await;
-        if result != Ok(None) {
+        if result != Ok(Vec::new()) {
             result = examine_data(config).await;
         }
         match result.map_err(|why| failure(&why)) {
-            Ok(None) => {}
-            Ok(Some(why)) => {
-                let remedy = "keep the other controllers running, from which a start replicates \
-                              the metadata log, and replace this disk";
-                checks.push(Check::warn(NAME, why, remedy));
+            Ok(warnings) => {
+                checks.extend(
+                    warnings.into_iter().map(|(why, remedy)| Check::warn(NAME, why, remedy)),
+                );
             }
             Err(refusal) => {
                 checks.retain(|one| one.status != Status::Ok && one.value != refusal.value);
