@@ -214,6 +214,8 @@ const FAULTS: &[Fault] = &[
     ("cluster data without roles", |s| s.set(COMBINED).used().set("process.roles= listeners=127.0.0.1:{0}"), CONTENTS, Refuses, Set("process.roles", COMBINED)),
     ("a lost metadata log", |s| s.set(COMBINED).used().shell("mv \"$1\"/__cluster* ."), CONTENTS, Refuses, Act("restore __cluster", |s| s.shell("rm -rf \"$1\"/__cluster*; mv __cluster* \"$1\""))),
     ("a corrupt metadata log", |s| s.set(COMBINED).used().shell("cp -a \"$1\" backup; echo >\"$1\"/__cluster_metadata-0/controller.json"), CONTENTS, Refuses, Act("recover-quorum", Site::restore)),
+    ("the metadata log of another cluster", |s| s.set(COMBINED).used().set(NEW_DIR).used().set("metadata.log.dir={data}"), CONTENTS, Refuses, Set("controller addresses", "metadata.log.dir={top}/new")),
+    ("a missing volume", |s| s.set("log.dirs={data},{top}/new").used().set("log.dirs={data}"), "warn dir.contents", Runs, Set("list it in log.dirs", "log.dirs={data},{top}/new")),
     ("a lost catalog", |s| s.used().shell("cp -a \"$1\" backup; rm \"$1\"/catalog.*"), CONTENTS, Refuses, Act("from a backup", Site::restore)),
     ("a newer format", |s| s.used().newer_format(), CONTENTS, Refuses, Act("the release that wrote it", Site::restore)),
     ("ACLs without an authorizer", Site::with_acl, CONTENTS, Refuses, Set("StandardAuthorizer", AUTHORIZER)),

@@ -48,12 +48,20 @@ fn write_files(dir: &Path) {
         Issuer::new(params, key)
     });
     let own = ["1.pem", "2.pem", "3.pem", "renewed.pem"].map(|name| (name, "127.0.0.1", 0));
-    let wrong = [("elsewhere.pem", "elsewhere", 0), ("foreign.pem", "127.0.0.1", 1)];
+    let wrong = [
+        ("elsewhere.pem", "elsewhere", 0),
+        ("foreign.pem", "127.0.0.1", 1),
+        ("renamed.pem", "127.0.0.1", 0),
+    ];
     for (name, host, issuer) in own.into_iter().chain(wrong) {
-        let (params, key) =
-            (CertificateParams::new([host.to_owned()]), KeyPair::generate().unwrap());
-        let certificate = params.unwrap().signed_by(&key, &issuers[issuer]).unwrap();
-        write(name, &(certificate.pem() + &key.serialize_pem()));
+        let (mut params, key) =
+            (CertificateParams::new([host.to_owned()]).unwrap(), KeyPair::generate().unwrap());
+        let subject = if name == "renamed.pem" { "other" } else { "node" };
+        params.distinguished_name.push(rcgen::DnType::CommonName, subject);
+        write(
+            name,
+            &(params.signed_by(&key, &issuers[issuer]).unwrap().pem() + &key.serialize_pem()),
+        );
     }
     write("old", "old");
     write("new", "new");
@@ -61,6 +69,54 @@ fn write_files(dir: &Path) {
     let login = "sasl.mechanism=SCRAM-SHA-256\nsasl.username=admin\nsasl.password=old";
     let trusted = dir.join("trusted.pem").display().to_string();
     write("admin", &format!("security.protocol=SASL_SSL\nssl.ca.location={trusted}\n{login}"));
+}
+
+fn replace_keystore(dir: &Path, node: i32, with: &str) {
+    std::fs::copy(dir.join(format!("{with}.pem")), dir.join("next")).unwrap();
+    std::fs::rename(dir.join("next"), dir.join(format!("{node}.pem"))).unwrap();
+}
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn separate_roles_with_mutual_tls_keep_working_keystores_and_detect_a_shared_address() {
+    let home = temporary();
+    let dir = home.path().display();
+    write_files(home.path());
+    let mut cluster = Cluster::new(1..=3, |id| {
+        small_broker(&[
+            if id == 1 { "--process.roles=controller" } else { "--process.roles=broker" },
+            "--listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:SSL",
+            &format!("--ssl.keystore.location={dir}/{id}.pem"),
+            &format!("--ssl.truststore.location={dir}/ca.pem"),
+            "--ssl.client.auth=required",
+            "--authorizer.class.name=StandardAuthorizer",
+            "--super.users=User:CN=node",
+        ])
+    });
+    cluster.start();
+    let at = cluster.nodes[1].address.clone();
+    let tls = format!("-X tls.ca={dir}/ca.pem -X ssl.keystore.location={dir}/renewed.pem");
+    let until = |words: &str, is_success: bool, text: &str| {
+        eventually(words, || {
+            let (is_done, table, errors) = weir(&format!("cluster {words} -b {at} {tls}"));
+            (is_done == is_success && table.contains(text)).then_some(()).ok_or(table + &errors)
+        });
+    };
+    for (node, file, cause) in [
+        (2, "foreign", "would reject"),
+        (2, "renamed", "super.users"),
+        (1, "renamed", "super.users"),
+    ] {
+        replace_keystore(home.path(), node, file);
+        until(&format!("restart-check {node}"), false, cause);
+        until("health", true, "tls-files");
+        replace_keystore(home.path(), node, "renewed");
+        until(&format!("restart-check {node}"), true, "may be restarted");
+    }
+    let mut last = cluster.nodes.pop().unwrap();
+    last.stop();
+    let _running = last.args([format!("--advertised.listeners={at}")]).start();
+    until("health", false, "broker 2 responds at its advertised address");
 }
 
 #[test]
@@ -136,8 +192,7 @@ fn change_that_separates_the_nodes_warns_and_fails_health_and_restart_check() {
         quietly(harmless);
     }
     for (file, may_restart) in [("elsewhere", false), ("renewed", true), ("foreign", false)] {
-        std::fs::copy(format!("{dir}/{file}.pem"), format!("{dir}/next")).unwrap();
-        std::fs::rename(format!("{dir}/next"), format!("{dir}/1.pem")).unwrap();
+        replace_keystore(home.path(), 1, file);
         eventually("restart-check sees the keystore", || {
             let (is_allowed, reasons, _) = run("cluster restart-check 1");
             let is_so =

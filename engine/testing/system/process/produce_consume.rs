@@ -3,7 +3,7 @@
 use crate::common::{BrokerExt, WEIR, body, start_broker};
 use model::{BatchBuilder, Compression, Producer, ProducerId, TopicRef};
 use serde_json::{Value, json};
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Output, Stdio};
 use testkit::{Command, Process, eventually};
 use wire::messages::{
@@ -339,4 +339,21 @@ fn read_committed_skips_aborted_records_and_stops_at_an_open_transaction() {
         rows(at, "transaction list --running-longer-than 0").len() == 1
     });
     assert_eq!(rows(at, "transaction list").len(), 3);
+}
+
+#[test]
+fn consume_fails_if_its_topic_is_created_again_during_a_dump() {
+    let broker = start_broker(&[]);
+    // The records exceed a pipe's buffer, so the command waits for its reader.
+    let fill = || text(&broker.address, "produce t", &format!("{}\n", "x".repeat(999)).repeat(500));
+    fill();
+    let mut command = Command::new(WEIR);
+    command.args(["consume", "t", "-b", &broker.address]);
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    text(&broker.address, "topic delete t", "");
+    fill();
+    let output = child.wait_with_output().unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && errors.contains("created again"), "{errors}");
 }
