@@ -13,6 +13,7 @@ mod examination;
 mod handovers;
 mod host_limits;
 mod host_plan;
+mod keystore_guard;
 mod large_request;
 mod lifecycle;
 pub(crate) mod log_cleaner;
