@@ -15,8 +15,9 @@ use model::{ErrorCode, Offset, ProducerId, TopicPartition};
 use partition::Aborted;
 use remote_storage::cache::{CachedChunk, Download, Progress};
 use remote_storage::failure::Failure;
-use remote_storage::{Chunk, Entry, Footer, Head};
+use remote_storage::{Chunk, Entry, Footer, Head, ObjectName};
 use runtime::buffer::SharedBytes;
+use runtime::turns::Turn;
 use runtime::{clock, spawn, timer};
 use std::rc::Rc;
 use std::time::Duration;
@@ -115,7 +116,7 @@ pub(crate) fn awaits_more(
         spawn(async move {
             let mut downloads = Box::pin(async {
                 read_ahead(Rc::clone(&shard), id, next, window).await;
-                shard.remote.cache.until_downloaded(id, next, window).await;
+                until_downloaded(&shard, id, next, window).await;
             });
             let is_late = timer::within(AWAIT_MAX, downloads.as_mut()).await.is_none();
             if let Some(hosted) = shard.replica(id) {
@@ -129,6 +130,17 @@ pub(crate) fn awaits_more(
         return true;
     }
     false
+}
+
+/// Waits until none of the `window` chunks from an offset on is being downloaded.
+async fn until_downloaded(shard: &Shard, id: TopicPartition, from: Offset, window: usize) {
+    // The cache learns of a small object's chunks only when they have arrived.
+    let head = shard.replica(id).and_then(|hosted| hosted.tier.head());
+    let entries = head.iter().flat_map(|head| head.entries_from(from)).take(window);
+    for entry in entries.filter(|entry| is_small(shard, entry)) {
+        shard.remote.reading.take((id, Some(entry.name))).wait().await;
+    }
+    shard.remote.cache.until_downloaded(id, from, window).await;
 }
 
 /// Appends whole batches from the one that holds `offset`, below `below` and up to `bytes_max`, but
@@ -320,7 +332,8 @@ async fn load_by(
         ))
     })?;
     if is_small(shard, entry) {
-        load_small(shard, id, (head, entry), reader).await?;
+        let turn = shard.remote.reading.take((id, Some(entry.name)));
+        load_small(shard, id, (head, entry), turn, reader).await?;
     }
     let (footer, cache) = (footer(shard, id, entry).await?, &shard.remote.cache);
     let chunk = &footer.chunks[footer.chunk_index(offset)];
@@ -344,14 +357,15 @@ fn is_small(shard: &Shard, entry: &Entry) -> bool {
 }
 
 /// Downloads a small object with one request, unless its footer is cached already. Caches the
-/// footer, and as many chunks as the free memory allows.
+/// footer, and as many chunks as the free memory allows. `turn` orders the readers of the object.
 async fn load_small(
     shard: &Rc<Shard>,
     id: TopicPartition,
     (head, entry): (&Head, &Entry),
+    turn: Turn<(TopicPartition, Option<ObjectName>)>,
     reader: Reader,
 ) -> Result<(), Failure> {
-    let (cache, turn) = (&shard.remote.cache, shard.remote.reading.take((id, Some(entry.name))));
+    let cache = &shard.remote.cache;
     turn.wait().await;
     if cache.footer(id, entry.name).is_some() {
         return Ok(());
@@ -439,8 +453,11 @@ async fn read_ahead(shard: Rc<Shard>, id: TopicPartition, from: Offset, window: 
             }
             left -= 1;
             if !shard.remote.reading.has_queue(&(id, Some(entry.name))) {
+                let turn = shard.remote.reading.take((id, Some(entry.name)));
                 let (shard, head, entry) = (Rc::clone(&shard), Rc::clone(&head), *entry);
-                spawn(async move { drop(load_small(&shard, id, (&head, &entry), reader).await) });
+                spawn(
+                    async move { drop(load_small(&shard, id, (&head, &entry), turn, reader).await) },
+                );
             }
             continue;
         }

@@ -1,9 +1,9 @@
 //! Consumers that lag: they never wait for `fetch.min.bytes`, get no corrupt records, and hold
 //! resources only for a bounded time if they stop reading.
 
-use crate::common::{BrokerExt, Client, backlog, batch, body, start_broker};
+use crate::common::{BrokerExt, Client, batch, body, start_broker};
 use crate::produce_consume::text;
-use crate::tiered_broker::{EARLIEST_LOCAL, TieredBroker, directory_store, files};
+use crate::tiered_broker::files;
 use model::{ErrorCode, RecordBatch, TopicId};
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
@@ -209,21 +209,6 @@ fn stalled_consumer_loses_its_connection_only_if_it_pins_most_of_the_tail_cache(
         }
         assert_eq!(consumer.receive().is_none(), is_closed);
     }
-}
-
-#[test]
-#[ignore = "slow: cargo xtask check"]
-fn large_fetch_from_the_bucket_gets_its_size() {
-    let store = |dir: &std::path::Path| {
-        format!("{} weir.remote.object.bytes=8388608", directory_store(dir))
-    };
-    let mut broker = TieredBroker::start(store);
-    let settings = "remote.storage.enable=true segment.bytes=8388608 local.retention.bytes=1";
-    backlog::create(&mut broker.client, "t", 1, settings);
-    (0..500).for_each(|key| _ = backlog::write(&mut broker.client, ("t", 0), key, 100_000));
-    eventually("the eviction", || broker.offset(EARLIEST_LOCAL) >= 400);
-    let sizes = backlog::read_all(&mut broker.client.stream, ("t", 1, 300), (50 << 20, 10 << 20));
-    assert!(sizes.iter().filter(|bytes| **bytes > 0).count() <= 4, "{sizes:?}");
 }
 
 #[test]

@@ -454,7 +454,7 @@ pub(crate) async fn refresh_parked_fetches(shard: Rc<Shard>) {
         let to = usize::from(token.shard);
         match read {
             Some(true) => shard.mailbox.send(to, Message::Refreshed { token, part, at }),
-            // The records are on disk or exceed the byte limit, or the fetch is no longer parked.
+            // The records are on disk, in the bucket or over the limit, or the fetch is not parked.
             Some(false) | None => {
                 shard.buffers.recycle_parts([part]);
                 shard.mailbox.send(to, Message::Moved { token, at });

@@ -174,8 +174,8 @@ enum Started {
     Cached(PartitionRead, usize),
     /// The records are only on disk.
     NeedsDisk(PartitionRead),
-    /// The records are in the bucket. They are read in the fetch's second round of reads, in which
-    /// the shard has its final byte limit.
+    /// The records are in the bucket. Their read needs the shard's final byte limit, and must be able
+    /// to wait for further chunks. Neither a first round of reads nor a refresh offers both.
     Deferred,
 }
 
@@ -235,7 +235,7 @@ fn start_read<'a>(
     let (pieces, cached_max) = (Vec::new(), None);
     let read = PartitionRead { index, hosted, result, offset, bounds, pieces, found, cached_max };
     if read.hosted.is_remote(offset) {
-        if params.is_provisional {
+        if params.is_provisional || params.is_refresh {
             return Started::Deferred;
         }
         read.finish_remote(shard, part, fetch, params);

@@ -100,6 +100,51 @@ fn many_consumers_of_remote_data_finish_although_their_batches_exceed_the_downlo
     assert!(most > 0.0 && most <= CACHE_BYTES, "{most}");
 }
 
+/// One connection reads two cold partitions, of which its shard owns only one, with fetches far above
+/// the size of a chunk. Each batch has its own object, which even seeds keep small enough for one
+/// request.
+fn read_with_large_fetches(seed: u64) {
+    const FETCHED: usize = 12;
+    let batch_bytes = if seed.is_multiple_of(2) { 250_000 } else { 400_000 };
+    let settings = [
+        ("weir.remote.object.bytes", "2097152"),
+        ("weir.remote.cache.bytes", "67108864"),
+        ("weir.shards.active.min", "2"),
+    ];
+    let mut stage = Stage::with_shards(seed / 8 * 8, 2, &settings).with_topic(2);
+    stage.set("segment.bytes", &(batch_bytes + 10_000).to_string());
+    stage.run.run_client(async move |mut leaders| {
+        for partition in (0..2).cycle().take(2 * (2 * FETCHED + 2)) {
+            produce(&mut leaders, partition, 1, &batch_of(&vec![0; batch_bytes], None)).await;
+            timer::sleep(Duration::from_millis(100)).await;
+        }
+    });
+    stage.pass(1_000);
+    assert!(stage.local_start(1) >= 2 * FETCHED as i64, "the records are only in the bucket");
+    let latency = Fault::Delay(Duration::from_millis(10));
+    stage.set_faults(move |request| is_data(request, Operation::Get).then_some(latency));
+    let mut peer = stage.run.peer_of(1);
+    let counts = stage.run.run_client(async move |_| {
+        let (mut counts, bytes) = ([Vec::new(), Vec::new()], FETCHED * (batch_bytes + 100));
+        for (partition, counts) in (0..).zip(&mut counts) {
+            for _ in 0..2 {
+                let from = [(partition, counts.iter().sum::<usize>() as i64)];
+                let got = peer.fetch_within(TOPIC, &from, false, bytes as i32, 500).await.unwrap();
+                counts.push(got[0].records.len());
+            }
+        }
+        counts
+    });
+    // A fetch does not wait for less than 1 MiB.
+    let is_full = |count: &usize| (FETCHED - count) * batch_bytes < 1 << 20;
+    assert!(counts.iter().flatten().all(is_full), "{counts:?}");
+}
+
+#[test]
+fn large_fetch_from_the_bucket_gets_its_size_on_every_shard() {
+    run_seeds("large_fetches", 2, read_with_large_fetches, |(), ()| ());
+}
+
 /// A consumer requests cold batches that exceed the download cache, and disconnects. Another consumer
 /// then reads a cold batch of another partition.
 fn read_after_abandoned_downloads(seed: u64) {

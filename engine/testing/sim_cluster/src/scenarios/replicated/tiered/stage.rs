@@ -92,11 +92,20 @@ impl Stage {
         store: FakeStore,
         settings: &[(&'static str, &str)],
     ) -> Self {
+        Self::of_size(seed, (brokers, 1), store, settings)
+    }
+
+    fn of_size(
+        seed: u64,
+        (brokers, shards): (i32, usize),
+        store: FakeStore,
+        settings: &[(&'static str, &str)],
+    ) -> Self {
         let mut run = Run::new(seed, false);
         run.brokers = brokers;
         run.shared.brokers.set(brokers);
         run.shared.phase.set(Phase::Ending);
-        run.scaling = Some((1, crate::load::alternating()));
+        run.scaling = Some((shards, crate::load::alternating()));
         // Without a journal, the files always show where a local log starts.
         run.settings.push(("weir.journal.bytes", "0".to_owned()));
         // A quiet follower must not leave the ISR while its fetch waits.
@@ -107,6 +116,11 @@ impl Stage {
         (1..=brokers).for_each(|broker| stage.start(broker));
         stage.run.wait("all brokers", Run::all_brokers_active);
         stage
+    }
+
+    /// Starts a cluster of one broker with this number of shards.
+    pub(super) fn with_shards(seed: u64, shards: usize, settings: &[(&'static str, &str)]) -> Self {
+        Self::of_size(seed, (1, shards), FakeStore::new(), settings)
     }
 
     pub(super) fn with_topic(mut self, partitions: i32) -> Self {
