@@ -8,9 +8,11 @@ use crate::offsets::Partition;
 use crate::units::{display_bytes, display_seconds};
 use client::{Cluster, Node, within};
 use model::ErrorCode;
+use runtime::clock;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use wire::ApiKey;
 use wire::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, MetadataPartition,
 };
@@ -33,13 +35,20 @@ async fn describe(
     peer_test_age: Option<Duration>,
 ) -> Result<Result<DescribeLogDirsResponse, String>, String> {
     let ms = |time: Duration| i32::try_from(time.as_millis()).unwrap_or(i32::MAX);
-    // The broker must respond within the limit even if one of its peers hangs.
-    let (probe_ms, probe_age_ms) = peer_test_age.map_or((0, 0), |age| (ms(limit * 2 / 3), ms(age)));
-    let request =
-        DescribeLogDirsRequest { topics: None, with_health: true, probe_ms, probe_age_ms };
+    let deadline = clock::now() + limit;
+    let exchange = async {
+        // A distant client spends much of the limit on connecting. The broker must respond within
+        // the rest even if one of its peers hangs.
+        link.version(ApiKey::DescribeLogDirs).await?;
+        let test_ms = ms(Duration::from_nanos(deadline.since(clock::now())) * 2 / 3).max(1);
+        let (probe_ms, probe_age_ms) = peer_test_age.map_or((0, 0), |age| (test_ms, ms(age)));
+        let request =
+            DescribeLogDirsRequest { topics: None, with_health: true, probe_ms, probe_age_ms };
+        link.request_if_supported(&request).await
+    };
     // A broker with a stalled disk or shard may still accept connections.
     let response: Option<DescribeLogDirsResponse> =
-        within(limit, link.request_if_supported(&request)).await.ok_or("no response")??;
+        within(limit, exchange).await.ok_or("no response")??;
     let Some(response) = response else { return Ok(Err(ErrorCode::UnsupportedVersion.name())) };
     Ok(match ErrorCode::from_code(response.error_code) {
         // Kafka before 3.2 answers a denied request with no directories.

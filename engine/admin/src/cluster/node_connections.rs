@@ -29,7 +29,12 @@ pub(super) fn has_failure(responses: &Responses) -> bool {
 }
 
 fn remedy(link: &NodeConnection) -> &'static str {
-    if link.is_rejected { REMEDY } else { "check the firewall and advertised.listeners" }
+    match link.is_rejected {
+        true => REMEDY,
+        false => {
+            "check the firewall and advertised.listeners, or raise --timeout for distant nodes"
+        }
+    }
 }
 
 /// Why each node runs with the earlier content of a TLS file, by its id.

@@ -4,9 +4,32 @@
 use super::scenes::{WIDE, calm, calmed, commit_by_hand, fetch_as, producer_of};
 use super::*;
 use crate::clients::peer::{Peer, batch_of, one_record};
+use admin::Outcome;
+use client::Settings;
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId, TopicId};
 use runtime::simulated::{Fault, Verb};
 use wire::messages::*;
+
+#[test]
+fn distant_operator_sees_a_hanging_connection_between_brokers_and_no_unreachable_broker() {
+    let mut run = calm();
+    let machines = Vec::from_iter(run.members.iter().map(|member| member.machine));
+    let delay = Duration::from_millis(200);
+    let far = Link { delay: (delay, delay), ..Link::default() };
+    for machine in &machines {
+        run.world.set_link(run.client, *machine, far);
+        run.world.set_link(*machine, run.client, far);
+    }
+    run.world.set_partitioned(machines[0], machines[2], true);
+    let checks = run.run_client(async |_| {
+        let (server, settings) = (format!("{}:9092", address_of(2)), Settings::plaintext("x"));
+        let mut cluster = client::Cluster::open(&server, &settings).await.unwrap();
+        admin::health_checks(&mut cluster, Duration::from_secs(3)).await.unwrap()
+    });
+    let outcome = |name| checks.iter().find(|check| check.name == name).map(|check| check.outcome);
+    let outcomes = ["unreachable-brokers", "node-connections"].map(outcome);
+    assert_eq!(outcomes, [Some(Outcome::Ok), Some(Outcome::Critical)], "{checks:#?}");
+}
 
 #[test]
 fn a_replica_catches_up_over_a_slow_link() {
