@@ -3,6 +3,7 @@
 use super::disk_checks::Responses;
 use crate::failures::format_error;
 use crate::offsets::Partition;
+use auth::acl::{ANY_NUMBER, Kind, PREFIXED};
 use client::{Cluster, infer_hidden_topics};
 use model::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,10 +13,6 @@ use wire::messages::{
     MetadataPartition,
 };
 
-/// Kafka's codes in ACL filters.
-const ANY: i8 = 1;
-const TOPIC: i8 = 2;
-const PREFIXED: i8 = 4;
 /// Completes a prefix to a topic name that no more specific ACL matches.
 const PROBE: &str = "weir-permission-probe";
 
@@ -62,10 +59,10 @@ async fn infer(
 /// A topic name for each set of ACLs that can apply, or `None` without an authorizer.
 async fn example_names(cluster: &mut Cluster) -> Result<Option<Vec<String>>, String> {
     let request = DescribeAclsRequest {
-        resource_type_filter: TOPIC,
-        pattern_type_filter: ANY,
-        operation: ANY,
-        permission_type: ANY,
+        resource_type_filter: Kind::Topic.number(),
+        pattern_type_filter: ANY_NUMBER,
+        operation: ANY_NUMBER,
+        permission_type: ANY_NUMBER,
         ..Default::default()
     };
     if !cluster.supports(ApiKey::DescribeAcls).await? {
