@@ -21,6 +21,8 @@ pub(super) struct SettingNames {
     known: Vec<String>,
     /// The settings that the broker accepts only for compatibility with Kafka.
     ignored: Vec<String>,
+    /// The names of the broker's listeners in lower case. It is empty if they are unknown.
+    listeners: Vec<String>,
 }
 
 impl SettingNames {
@@ -38,7 +40,12 @@ impl SettingNames {
             entry.documentation.as_ref().is_some_and(|text| text.starts_with(NO_EFFECT))
         };
         let ignored = defined.iter().filter(is_ignored).map(name).collect();
-        Self { own: own.map(name).collect(), known, ignored }
+        let listeners = defined.iter().find(|entry| entry.name == "listeners");
+        let listeners = listeners.and_then(|entry| entry.value.as_deref()).unwrap_or_default();
+        let listeners = listeners.split_terminator(',').map(|listener| {
+            listener.split_once("://").map_or("plaintext", |(name, _)| name.trim()).to_lowercase()
+        });
+        Self { own: own.map(name).collect(), known, ignored, listeners: listeners.collect() }
     }
 
     fn is_unknown(&self, name: &str) -> bool {
@@ -79,6 +86,17 @@ impl SettingNames {
         if self.ignored.iter().any(|ignored| ignored == name) {
             return Some(format!(
                 "{name} has no effect; `weir config describe --all --documentation` says why"
+            ));
+        }
+        if let Some(rest) = name.to_lowercase().strip_prefix("listener.name.")
+            && !self.listeners.is_empty()
+            && !self.listeners.iter().any(|listener| rest.starts_with(&format!("{listener}.")))
+        {
+            let listener = rest.split('.').next().unwrap_or_default();
+            let listeners = self.listeners.join(", ");
+            return Some(format!(
+                "the broker has no listener {listener}, so {name} has no effect on it; its \
+                 listeners are {listeners}"
             ));
         }
         // Weir refuses an unknown name, but Apache Kafka stores it for a broker.

@@ -226,6 +226,17 @@ impl Security {
         }
     }
 
+    /// Whether the client authenticates with PLAIN, and with another user or password than these.
+    #[must_use]
+    pub fn has_other_plain_credentials(&self, user: &str, secret: &str) -> bool {
+        self.sasl().is_some_and(|sasl| match &sasl.source {
+            CredentialSource::Fixed(Credentials::Plain { username, password }) => {
+                username != user || password != secret
+            }
+            _ => false,
+        })
+    }
+
     /// Whether the client authenticates with OAUTHBEARER.
     #[must_use]
     pub fn uses_tokens(&self) -> bool {

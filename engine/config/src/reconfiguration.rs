@@ -44,8 +44,8 @@ impl Config {
     }
 
     /// Checks that this broker can apply `changed`, given all its dynamic settings after the change.
-    /// Returns a warning if the other brokers would then be rejected. This reads keystores and
-    /// truststores, so it may block.
+    /// Returns a warning if the other brokers would then be rejected, or if this broker would ignore
+    /// new credentials of its own. This reads keystores and truststores, so it may block.
     ///
     /// # Errors
     /// A setting names an unknown directory or listener, or the listener could not start with it.
@@ -75,12 +75,12 @@ impl Config {
             let checked = check_plain_users(&overrides)
                 .and_then(|()| self.listener_security[index].check_overrides(&overrides));
             checked.map_err(|why| format!("listener {listener}: {why}"))?;
-            warning = warning.or_else(|| self.rejection_of_brokers(index, &overrides));
+            warning = warning.or_else(|| self.risk_for_brokers(index, &overrides));
         }
         Ok(warning)
     }
 
-    fn rejection_of_brokers(
+    fn risk_for_brokers(
         &self,
         listener: usize,
         overrides: &BTreeMap<String, String>,
@@ -88,13 +88,22 @@ impl Config {
         let (setting, security) = (&self.listeners[listener], &self.listener_security[listener]);
         let member = self.member.as_ref().filter(|member| member.listener == setting.name)?;
         let by_sasl = |mechanisms: &_| member.to_brokers.rejection_by(mechanisms);
-        let why =
-            security.rejection_of_overrides(overrides, &setting.advertised_host(), by_sasl)?;
-        Some(format!(
-            "new connections between this broker and the others on the listener {} would fail: \
-             {why}; first make every broker accept both the old and the new CA or credential",
-            setting.name
-        ))
+        let why = security.rejection_of_overrides(overrides, &setting.advertised_host(), by_sasl);
+        if let Some(why) = why {
+            return Some(format!(
+                "new connections between this broker and the others on the listener {} would fail: \
+                 {why}; first make every broker accept both the old and the new CA or credential",
+                setting.name
+            ));
+        }
+        let login = Login::read(overrides.get(PLAIN_USERS)?).ok()?;
+        let (user, password) = (login.option("username").ok()?, login.option("password").ok()?);
+        member.to_brokers.has_other_plain_credentials(&user, &password).then(|| {
+            format!(
+                "the username and password in a dynamic {PLAIN_USERS} have no effect; the broker \
+                 keeps its own until you change its settings file and restart it"
+            )
+        })
     }
 }
 

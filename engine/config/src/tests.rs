@@ -37,6 +37,28 @@ fn assert_warns(text: &str, expected: &str) {
 }
 
 #[test]
+fn dynamic_plain_entry_warns_if_it_has_other_credentials_than_the_broker() {
+    let name = "listener.name.plaintext.plain.sasl.jaas.config";
+    let entry = |own: &str| format!("{PLAIN} {own} user_node=\"old\" user_next=\"new\";");
+    let config = read(&format!(
+        "{COMBINED}listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT\n\
+         sasl.enabled.mechanisms=PLAIN\nsasl.mechanism.inter.broker.protocol=PLAIN\n{name}={}",
+        entry("username=node password=old")
+    ));
+    let config = config.unwrap();
+    for (own, is_ignored) in [
+        ("", false),
+        ("username=node password=old", false),
+        ("username=node password=wrong", true),
+        ("username=next password=new", true),
+    ] {
+        let all = [(name.to_owned(), entry(own))].into();
+        let warning = config.check_dynamic(&[name.to_owned()], &all).unwrap();
+        assert_eq!(warning.map(|text| text.contains("no effect")), is_ignored.then_some(true));
+    }
+}
+
+#[test]
 fn a_size_may_have_an_unambiguous_unit() {
     assert_eq!(read("message.max.bytes=2MiB").unwrap().message_max_bytes, 2 << 20);
     for value in ["2M", "2Mb", "2MB/h", "2TB"] {

@@ -176,11 +176,18 @@ fn config_set_cluster_changes_the_default_settings_of_all_brokers() {
         ("unset topic t retention.ms segment.ms", "changed", "segment.ms has no override"),
         ("unset group g share.auto.offset.reset", "not changed", "has no override"),
         ("set cluster num.io.threads=5", "changed", "num.io.threads has no effect"),
+        (
+            "set broker 1 listener.name.plaintxt.max.connections=9",
+            "changed",
+            "no listener plaintxt",
+        ),
+        ("set cluster listener.name.x.max.connection.creation.rate=9", "changed", "no listener x"),
     ] {
         let printed = run(0, arguments);
         assert!(printed.contains(&format!(": {outcome}\n")), "{arguments}: {printed}");
         assert!(printed.contains(warning) && printed.lines().count() == 2, "{printed}");
     }
+    assert_eq!(run(0, "set cluster listener.name.plaintext.max.connections=99"), changed);
     assert_eq!(run(0, "unset cluster log.retention.ms num.io.threads"), changed);
     let described = run(0, "describe broker 1");
     assert!(described.contains(" 77 ") && !described.contains("86400000"), "{described}");

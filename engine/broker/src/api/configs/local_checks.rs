@@ -57,7 +57,7 @@ macro_rules! checked {
                 }
             }
             if let Some(why) = warning.take_if(|_| !body.validate_only) {
-                warning!("A dynamic setting separates this broker from the others.", cause = why);
+                warning!("A dynamic setting can separate the brokers.", cause = why);
             }
             if refused.is_empty() && warning.is_none() {
                 drop(body);
