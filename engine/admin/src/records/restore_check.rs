@@ -131,9 +131,10 @@ impl RestoreCheck {
         }
         if has_policy(values, "compact") && !self.warned.contains(POLICY) {
             let mut keyed = restored.iter().filter(|record| record.key.is_some());
-            if keyed.any(|record| self.repeats_key(record)) {
-                let effect = "the broker keeps only the last record of each key that the input \
-                              repeats. That is harmless if the original topic was compacted too";
+            if keyed.any(|record| record.value.is_none() || self.repeats_key(record)) {
+                let effect = "the broker keeps only the last record of each key, and removes \
+                              tombstones after delete.retention.ms. That is harmless if the original \
+                              topic was compacted too";
                 self.warn_of(values, POLICY, effect, "delete");
             }
         }

@@ -143,6 +143,9 @@ fn produce_warns_of_each_topic_setting_that_affects_restored_records() {
         assert_eq!(warned.matches("warning").count(), usize::from(!named.is_empty()), "{warned}");
         assert!(warned.contains(named), "{settings}: {warned}");
     }
+    let tombstone = json!({"key": "gone", "value": null, "timestamp": 1000}).to_string();
+    assert!(warnings(at, "produce t4 --format json", &tombstone).contains("delete.retention.ms"));
+    assert_eq!(warnings(at, "produce t0 --format json", &tombstone), "");
     for flags in ["", "--read-committed"] {
         assert_eq!(warnings(at, &format!("consume t0 --format json {flags}"), ""), "");
     }
