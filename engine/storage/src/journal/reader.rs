@@ -4,6 +4,7 @@ use crate::StorageError;
 use crate::journal::frame::{FRAME_BYTES_MAX, Frame};
 use crate::journal::scan::{Scan, Scanner, UNREADABLE, doubtful_frame};
 use crate::log::source::Source;
+use model::limits::DISK_BLOCK_BYTES;
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::file::{File, OpenOptions};
 use runtime::fs;
@@ -76,7 +77,9 @@ impl<'a> Reader<'a> {
         let mut writer = ChunkWriter::to_fill(len);
         let kept = held.map_or(0, |held| writer.append(&held));
         self.window = None;
-        let (read, mut writer) = self.file.read_at(writer, (at + kept) as u64, len - kept).await;
+        // A direct read needs whole blocks, also at the end of a truncated file.
+        let blocks = (len - kept).next_multiple_of(DISK_BLOCK_BYTES);
+        let (read, mut writer) = self.file.read_at(writer, (at + kept) as u64, blocks).await;
         let mut readable = Ok(());
         if let Err(error) = read {
             let failure = StorageError::of(self.path, "read", &error);
