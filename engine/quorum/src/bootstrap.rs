@@ -61,10 +61,26 @@ pub(crate) async fn form(node: &Rc<Node>) -> Result<(), QuorumError> {
 
 /// Applies the checks of `form` that need no other controller. `cluster_id` is the stored one.
 pub(crate) fn check_alone(settings: &Settings, cluster_id: &str) -> Result<(), QuorumError> {
+    let own = settings.listeners.first().map(|own| format!("{}:{}", own.at.host, own.at.port));
+    let is_only_server = settings.servers == own.as_slice();
     match cluster_id {
         "" if settings.servers.is_empty() => new_cluster(settings, Vec::new()).map(drop),
+        "" if is_only_server => check_voter_ids(settings, &[settings.node_id]),
         "" => Ok(()),
         id => check_id(settings, id),
+    }
+}
+
+/// Checks that the controllers at the addresses of `controller.quorum.voters` have the listed ids.
+fn check_voter_ids(settings: &Settings, found: &[i32]) -> Result<(), QuorumError> {
+    match &settings.ids {
+        Some(named) if !named.iter().all(|id| found.contains(id)) => {
+            Err(QuorumError::Configuration(format!(
+                "controller.quorum.voters lists {named:?}, but the discovered controllers are \
+                 {found:?}; list each address with the node.id of its controller"
+            )))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -171,13 +187,7 @@ fn decide(
             "the controllers have node.id={ids:?}; each needs a unique id"
         )));
     }
-    if let Some(named) = &node.settings.ids
-        && !named.iter().all(|id| ids.contains(id))
-    {
-        return Err(QuorumError::Configuration(format!(
-            "controller.quorum.voters lists {named:?}, but the discovered controllers are {ids:?}"
-        )));
-    }
+    check_voter_ids(&node.settings, &ids)?;
     if !ids.contains(&me.id) {
         // Unless they wait for this controller, the listed ones bootstrap without it, and it joins.
         if found.iter().all(|reported| !reported.initial_voters.contains(&me.id)) {

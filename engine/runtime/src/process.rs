@@ -221,6 +221,15 @@ pub fn open_files() -> Option<(u64, u64)> {
     (result == 0).then_some((open, limit.rlim_cur))
 }
 
+/// The size beyond which a write of this process to a file fails.
+#[must_use]
+pub fn file_size_limit() -> u64 {
+    let mut limit = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: 0 };
+    // SAFETY: `limit` is a valid `rlimit`, which the call only writes.
+    unsafe { libc::getrlimit(libc::RLIMIT_FSIZE, &raw mut limit) };
+    limit.rlim_cur
+}
+
 /// Whether this process runs in a container, that is, outside the initial PID namespace.
 #[must_use]
 pub fn is_contained() -> bool {

@@ -4,6 +4,10 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// The operator's remedy for `StorageError::Missing`.
+pub const MISSING_REMEDY: &str =
+    "mount the missing directory, restore it from a backup, or delete the topic";
+
 const EPERM: i32 = 1;
 const ENOENT: i32 = 2;
 const EINTR: i32 = 4;
@@ -145,10 +149,9 @@ impl fmt::Display for StorageError {
                 write!(f, "{}: corrupt at byte {position}: {what}", path.display())
             }
             Self::Unusable(why) => f.write_str(why),
-            Self::Missing => f.write_str(
-                "the partition is in no readable directory of log.dirs; mount the missing \
-                 directory, restore it from a backup, or delete the topic",
-            ),
+            Self::Missing => {
+                write!(f, "the partition is in no readable directory of log.dirs; {MISSING_REMEDY}")
+            }
         }
     }
 }

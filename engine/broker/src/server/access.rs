@@ -16,6 +16,8 @@ use storage::directory::notes;
 
 /// The subdirectory that holds a controller's files.
 const METADATA_LOG: &str = "__cluster_metadata-0";
+/// The default of `log.segment.bytes`.
+const DEFAULT_SEGMENT_BYTES: u64 = 1 << 30;
 
 /// Why a node cannot write a directory. Each text has the form `CAUSE; REMEDY`.
 #[derive(Debug)]
@@ -188,6 +190,20 @@ fn is_denied(path: &Path, found: &Metadata, writes: bool) -> bool {
 
 fn is_denial(error: &io::Error) -> bool {
     error.kind() == ErrorKind::PermissionDenied
+}
+
+/// Checks that a broker may write a segment of the default size.
+///
+/// # Errors
+/// The process has a lower limit on the size of a file. The text has the remedy.
+pub fn check_file_size(config: &Config) -> Result<(), String> {
+    match runtime::process::file_size_limit() {
+        limit if config.is_broker() && limit < DEFAULT_SEGMENT_BYTES => Err(format!(
+            "the file size limit is {limit} bytes, and a write beyond it takes a log directory \
+             offline; remove the limit with `ulimit -f unlimited` (systemd: LimitFSIZE=infinity)"
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Checks that no two entries of `log.dirs` lead to one directory.

@@ -3,13 +3,27 @@
 //! It has no rule of its own. It takes no lock and changes no file, so the node may be running.
 
 use crate::cluster::registration::check_same_cluster;
+use crate::observe::partition_log::with_remedy;
 use crate::server::startup_checks::{Owner, Stored, check_stored, locate_metadata_log};
 use crate::server::{embedded_controller, host_limits};
 use crate::shard::node::check_enforces;
 use config::Config;
 use quorum::ServedListener;
+use std::path::Path;
+use storage::directory::data_dir::DataDir;
 use storage::directory::data_dirs;
+use storage::error::MISSING_REMEDY;
 use wire::messages::ControllerListener;
+
+/// Checks that a start could replay the journals of a log directory that no broker uses.
+///
+/// # Errors
+/// The cause for which all its partitions would be offline, with the remedy if there is one.
+pub async fn examine_journals(config: &Config, dir: &Path) -> Result<(), String> {
+    // `examine_data` reports an unusable directory.
+    let Ok(Some(superblock)) = DataDir::examine(dir, config.node_id).await else { return Ok(()) };
+    data_dirs::examine_journals(dir, &superblock.journals).await.map_err(|why| with_remedy(&why))
+}
 
 /// Checks that a start would accept the log directories and the metadata log. Returns the
 /// warnings of that start, each with its remedy.
@@ -28,6 +42,16 @@ pub async fn examine_data(config: &Config) -> Result<Vec<(String, &'static str)>
         let remedy =
             "mount the missing volume and list it in log.dirs, unless you have replaced it";
         warnings.extend(found.warning.map(|why| (why, remedy)));
+        // A broker in a cluster replicates a missing partition again.
+        if let Some(id) = found.absent.first().filter(|_| config.member.is_none()) {
+            let topic = found.catalog.topics.iter().find(|topic| topic.id == id.topic_id);
+            let (name, count) = (topic.map_or("", |topic| &topic.name), found.absent.len());
+            let why = format!(
+                "partitions are in no log directory and stay offline: {name}-{} ({count} in all)",
+                id.partition
+            );
+            warnings.push((why, MISSING_REMEDY));
+        }
     }
     let mut config = config.clone();
     locate_metadata_log(&mut config);

@@ -137,6 +137,9 @@ fn warn_of_files_and_listeners(config: &Config) {
             warning!("The node cannot use some of its files: {why}.");
         }
     }
+    if let Err(why) = access::check_file_size(config) {
+        warning!("The broker cannot write large files: {why}.");
+    }
     for (listener, _) in config.served_listeners() {
         if let Some(problem) = reachability::check_loopback(config, listener) {
             warning!("The {}.", problem.message);

@@ -1,5 +1,6 @@
 //! Checks at startup that the log directories match the node's settings, and logs what recovery found.
 
+use crate::observe::partition_log::with_remedy;
 use crate::server::cluster_id;
 use crate::shard::node::check_enforces;
 use config::Config;
@@ -66,9 +67,11 @@ async fn check_owner(config: &Config, found: &Stored<'_>) -> Result<Owner, Strin
     let (known, member_of) = (noted(COPY_OF).await?, noted(MEMBER_OF).await?);
     let first = found.dirs[0].display();
     if let (Some(cluster_id), None) = (&member_of, &config.member) {
+        let is_combined = found.dirs.iter().any(|dir| quorum::has_log_in(dir));
+        let roles = if is_combined { "broker,controller" } else { "broker" };
         return Err(format!(
-            "{first} belongs to a broker of cluster {cluster_id}; set process.roles=broker and \
-             controller.quorum.bootstrap.servers, or use another directory"
+            "{first} belongs to a broker of cluster {cluster_id}; set process.roles={roles} and the \
+             listeners and controllers that it had, or use another directory"
         ));
     }
     if let (Some(cluster_id), None) = (&known, &config.shadow) {
@@ -119,7 +122,7 @@ pub(crate) fn log_recovery_results(found: &Found) {
             error!(
                 "Journal recovery failed, so every partition in the log directory is offline.",
                 dir = dir.path().display(),
-                error = lost
+                error = with_remedy(lost)
             );
         }
         if !dir.was_clean() && !dir.is_new() {

@@ -225,6 +225,7 @@ impl DataDir {
                 )),
             }
         };
+        Self::check_entry_types(path)?;
         let partitions = path.join("partitions");
         fs::create_dir_all(&partitions).map_err(|error| refused(&error, "created"))?;
         let options = OpenOptions { create: true, write: true, direct: false };
@@ -255,12 +256,27 @@ impl DataDir {
         node_id: BrokerId,
     ) -> Result<Option<Superblock>, StorageError> {
         Self::check_not_foreign(path)?;
+        Self::check_entry_types(path)?;
         let (stored, _) = Self::read_superblock(path).await?;
         if stored.is_none() {
             Self::check_new(path)?;
         }
         Self::check_node(path, stored.as_ref(), node_id)?;
         Ok(stored)
+    }
+
+    /// Checks that `partitions` is no file and that `lock` is no directory.
+    fn check_entry_types(path: &Path) -> Result<(), StorageError> {
+        let is_file = |error: io::Error| error.kind() == io::ErrorKind::NotADirectory;
+        let why = if fs::list(&path.join("lock")).is_ok() {
+            "its entry `lock` is a directory instead of a file; remove it"
+        } else if fs::list(path).is_ok() && fs::list(&path.join("partitions")).is_err_and(is_file) {
+            "its entry `partitions` is a file instead of a directory; restore the directory from a \
+             backup, or remove the file if the node had no partitions"
+        } else {
+            return Ok(());
+        };
+        Err(StorageError::Unusable(format!("{}: {why}", path.display())))
     }
 
     fn check_node(

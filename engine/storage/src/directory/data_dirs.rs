@@ -14,6 +14,7 @@ use crate::directory::moves;
 use crate::directory::reserve::{Reserve, with_reserve};
 use crate::directory::topic_changes::CatalogStore;
 use crate::directory::upgrade::Upgrade;
+use crate::journal::known::KnownJournals;
 use crate::journal::replay::{PartitionNotes, Replay, replay_within};
 use crate::log::left_tails::LeftTails;
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
@@ -207,6 +208,8 @@ pub struct Examined {
     pub catalog: Catalog,
     /// The warning that the start would log about missing directories.
     pub warning: Option<String>,
+    /// The partitions of the catalog that no directory has, although all directories are usable.
+    pub absent: Vec<TopicPartition>,
 }
 
 /// Applies the checks of `find` without a lock or a write, and without replaying the journals.
@@ -225,14 +228,28 @@ pub async fn examine(paths: &[PathBuf], node_id: BrokerId) -> Result<Examined, S
     let stored = usable.iter().filter_map(|(path, stored)| Some((*path, stored.as_ref()?)));
     let cluster_id = DataDir::shared_cluster_id(stored)?;
     let dirs: Vec<&Path> = usable.iter().map(|(path, _)| *path).collect();
-    let mut names =
-        dirs.iter().flat_map(|dir| runtime::fs::list(&dir.join("partitions"))).flatten();
-    let has_partitions = names.any(|name| TopicPartition::parse(&name).is_some());
+    let names = dirs.iter().flat_map(|dir| runtime::fs::list(&dir.join("partitions"))).flatten();
+    let names = Vec::from_iter(names);
+    let has_partitions = names.iter().any(|name| TopicPartition::parse(name).is_some());
     let catalog = merge_catalogs(&dirs, has_partitions, &failed).await?.catalog;
     let ids = usable.iter().filter_map(|(_, stored)| Some(stored.as_ref()?.directory_id));
     let warning = warning_of_missing(&catalog, &Vec::from_iter(ids));
+    // A start gives a partition its name back after an interrupted move.
+    let present = names.iter().filter_map(|name| TopicPartition::parse(name.split('.').next()?));
+    let (present, is_complete) =
+        (BTreeSet::from_iter(present), warning.is_none() && failed.is_empty());
+    let absent = catalog.ids().filter(|id| is_complete && !present.contains(id)).collect();
     let dirs = dirs.into_iter().map(Path::to_owned).collect();
-    Ok(Examined { dirs, cluster_id, catalog, warning })
+    Ok(Examined { dirs, cluster_id, catalog, warning, absent })
+}
+
+/// Replays the journals of a directory as `find` does, and discards the result. It takes no lock
+/// and changes no file, so the result is reliable only while no broker uses the directory.
+///
+/// # Errors
+/// The reason for which a start would take all partitions of the directory offline.
+pub async fn examine_journals(path: &Path, known: &KnownJournals) -> Result<(), StorageError> {
+    replay_within(path, known, 0).await?.lost.map_or(Ok(()), Err)
 }
 
 /// Determines which segments an older release wrote, before recovery or an append changes them.

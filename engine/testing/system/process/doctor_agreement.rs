@@ -184,6 +184,7 @@ use Remedy::{Act, Set};
 use Start::{Exits, Refuses, Runs, Warns};
 
 const NEW_DIR: &str = "log.dirs={top}/new";
+const JOURNAL: &str = "weir.journal.bytes=25165824";
 const OWNER: &str = "fail dir.owner";
 const CONTENTS: &str = "fail dir.contents";
 
@@ -211,12 +212,19 @@ const FAULTS: &[Fault] = &[
     ("directories of two clusters", |s| s.used().set(NEW_DIR).used().set("log.dirs={data},{top}/new"), CONTENTS, Refuses, Set("one cluster", "log.dirs={data}")),
     ("standalone data in a cluster", |s| s.used().set(OF_THREE).set(COMBINED), CONTENTS, Refuses, Set("weir.standalone=true", "weir.standalone=true")),
     ("standalone data in a shadow", |s| s.used().set("weir.shadow.of=127.0.0.1:{1}"), CONTENTS, Refuses, Set("empty directory", NEW_DIR)),
-    ("cluster data without roles", |s| s.set(COMBINED).used().set("process.roles= listeners=127.0.0.1:{0}"), CONTENTS, Refuses, Set("process.roles", COMBINED)),
+    ("cluster data without roles", |s| s.set(COMBINED).used().set("process.roles= listeners=127.0.0.1:{0}"), CONTENTS, Refuses, Set("process.roles=broker,controller", COMBINED)),
     ("a lost metadata log", |s| s.set(COMBINED).used().shell("mv \"$1\"/__cluster* ."), CONTENTS, Refuses, Act("restore __cluster", |s| s.shell("rm -rf \"$1\"/__cluster*; mv __cluster* \"$1\""))),
-    ("a corrupt metadata log", |s| s.set(COMBINED).used().shell("cp -a \"$1\" backup; echo >\"$1\"/__cluster_metadata-0/controller.json"), CONTENTS, Refuses, Act("recover-quorum", Site::restore)),
+    ("a corrupt metadata log", |s| s.set(COMBINED).used().backed_up().shell("echo >\"$1\"/__cluster_metadata-0/controller.json"), CONTENTS, Refuses, Act("recover-quorum", Site::restore)),
     ("the metadata log of another cluster", |s| s.set(COMBINED).used().set(NEW_DIR).used().set("metadata.log.dir={data}"), CONTENTS, Refuses, Set("controller addresses", "metadata.log.dir={top}/new")),
     ("a missing volume", |s| s.set("log.dirs={data},{top}/new").used().set("log.dirs={data}"), "warn dir.contents", Runs, Set("list it in log.dirs", "log.dirs={data},{top}/new")),
-    ("a lost catalog", |s| s.used().shell("cp -a \"$1\" backup; rm \"$1\"/catalog.*"), CONTENTS, Refuses, Act("from a backup", Site::restore)),
+    ("a lost catalog", |s| s.used().backed_up().shell("rm \"$1\"/catalog.*"), CONTENTS, Refuses, Act("from a backup", Site::restore)),
+    ("a file in place of the partitions", |s| s.used().backed_up().shell("rm -r \"$1\"/partitions; touch \"$1\"/partitions; chown 54321 \"$1\"/partitions"), CONTENTS, Refuses, Act("from a backup", Site::restore)),
+    ("a directory in place of the lock", |s| s.used().shell("rm \"$1\"/lock; mkdir -m 777 \"$1\"/lock"), CONTENTS, Refuses, Act("remove it", |s| s.shell("rmdir \"$1\"/lock"))),
+    ("lost partitions", |s| s.used().backed_up().shell("rm -r \"$1\"/partitions"), "warn dir.contents", Warns, Act("from a backup", Site::restore)),
+    ("a lost journal", |s| s.set(JOURNAL).used().shell("rm -r \"$1\"/journal"), CONTENTS, Warns, Act("weir repair", Site::repair)),
+    ("a journal that ends inside a block", |s| s.set(JOURNAL).used().shell("truncate -s 50000 \"$1\"/journal/*"), CONTENTS, Warns, Act("weir repair", Site::repair)),
+    ("a sole voter with another id", |s| s.set(COMBINED).set("controller.quorum.voters=2@127.0.0.1:{1}"), CONTENTS, Refuses, Set("node.id", "node.id=2")),
+    ("a file size limit", |s| s.limit("fsize=100000000"), "fail file-size", Warns, Act("ulimit -f", Site::unlimit)),
     ("a newer format", |s| s.used().newer_format(), CONTENTS, Refuses, Act("the release that wrote it", Site::restore)),
     ("ACLs without an authorizer", Site::with_acl, CONTENTS, Refuses, Set("StandardAuthorizer", AUTHORIZER)),
     ("a cluster's ACLs without an authorizer", |s| s.set(COMBINED).with_acl(), CONTENTS, Exits, Set("StandardAuthorizer", AUTHORIZER)),
@@ -224,7 +232,7 @@ const FAULTS: &[Fault] = &[
     ("a port in use", |s| s.occupy(0), "fail port", Refuses, Act("stop the process", Site::release)),
     ("metrics on the controller's port", |s| s.set(COMBINED).set("weir.metrics.listen=127.0.0.1:{1}"), "fail port", Refuses, Set("another port", "weir.metrics.listen=127.0.0.1:{2}")),
     ("too few ports for the shards", |s| s.hosts("").set("weir.shards=2 weir.shards.as.brokers=true listeners=127.0.0.1:65535"), "fail port", Refuses, Set("lower port", "listeners=127.0.0.1:9092")),
-    ("too few open files", |s| s.set("weir.shards=200").open_files(150), "fail threads", Refuses, Set("weir.shards", "weir.shards=1")),
+    ("too few open files", |s| s.set("weir.shards=200").limit("nofile=150"), "fail threads", Refuses, Set("weir.shards", "weir.shards=1")),
     ("an unwritable audit log", |s| s.set("weir.audit.log.file={top}/system/audit"), "fail audit-log", Refuses, Set("writable file", "weir.audit.log.file={top}/audit")),
     ("a missing keystore", |s| s.set(TLS).set("listeners=localhost:{0} ssl.keystore.location={top}/absent"), "fail settings", Refuses, Set("", TLS)),
     ("Debian's hosts file", |s| s.hosts(DEBIAN_HOSTS).set(ON_WEIR_1), "fail listener", Warns, Set("CONTROLLER://:9093", ALL_INTERFACES)),
@@ -243,6 +251,8 @@ const FAULTS: &[Fault] = &[
 const SOUND: &[(&str, SetUp)] = &[
     ("files of others in a log directory", |s| s.used().shell("cd \"$1\"; mkdir -m 700 lost+found .snapshot; touch README")),
     ("a directory shared through its group", |s| s.used().shell("chown -R 0 \"$1\"; chmod -R g+w \"$1\"")),
+    ("a journal after a kill", |s| { s.set(JOURNAL).used().node().start().kill(); s }),
+    ("a file size limit above the segments", |s| s.limit("fsize=4294967296")),
     ("standalone data in a cluster of one", |s| s.used().set(COMBINED)),
     ("a metadata log in the second directory", |s| s.set(COMBINED).used().set("log.dirs={top}/new,{data}")),
     ("a cluster on one machine", |s| s.hosts("127.0.1.1 weir-1\n127.0.1.2 weir-2\n127.0.1.3 weir-3\n").set(ON_WEIR_1)),
@@ -259,10 +269,21 @@ impl Site {
     }
 
     fn newer_format(&mut self) -> &mut Self {
-        self.shell("cp -a \"$1\" backup");
+        self.backed_up();
         let mut bytes = b"WEIRSUPR\0\0\0\x63 from the future".to_vec();
         bytes.extend(model::crc32c::checksum(&bytes).to_be_bytes());
         fs::write(self.path("{data}/superblock.0"), bytes).unwrap();
+        self
+    }
+
+    fn backed_up(&mut self) -> &mut Self {
+        self.shell("cp -a \"$1\" backup")
+    }
+
+    fn repair(&mut self) -> &mut Self {
+        let repair = default_broker(&[]).without_defaults().subcommand("repair").launcher(&AS_USER);
+        let repair = repair.args([self.path("{data}").to_str().unwrap(), "--execute"]);
+        assert!(repair.command().unwrap().status().unwrap().success(), "{}", repair.log());
         self
     }
 
@@ -282,8 +303,13 @@ impl Site {
         self
     }
 
-    fn open_files(&mut self, limit: u32) -> &mut Self {
-        self.launcher.splice(..0, ["prlimit".to_owned(), format!("--nofile={limit}")]);
+    fn limit(&mut self, limit: &str) -> &mut Self {
+        self.launcher.splice(..0, ["prlimit".to_owned(), format!("--{limit}")]);
+        self
+    }
+
+    fn unlimit(&mut self) -> &mut Self {
+        self.launcher.drain(..2);
         self
     }
 

@@ -2,9 +2,9 @@
 
 use super::check::{Check, Findings, Status};
 use super::{directories, running};
-use broker::server::{access, examine_data};
+use broker::server::{access, examine_data, examine_journals};
 use config::Config;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use storage::directory::data_dir::DataDir;
 
 pub(super) const NAME: &str = "dir.contents";
@@ -46,6 +46,23 @@ pub(super) async fn check(config: &Config, findings: &Findings) {
         }
     }
     checks.into_iter().for_each(|check| findings.add(check));
+}
+
+/// Replays the journals of a stopped broker, and reports only failures.
+pub(super) async fn check_journals(config: &Config, findings: &Findings) {
+    let check = async |dir: &PathBuf| {
+        let is_stopped = || directories::running_node(dir).is_none();
+        // The node may start meanwhile, and `dir.owner` reports files that are not readable.
+        if is_stopped()
+            && let Err(why) = examine_journals(config, dir).await
+            && is_stopped()
+            && access::check_files(config, dir, usize::MAX).is_ok()
+        {
+            findings.add(failure(&why));
+        }
+    };
+    runtime::all(config.data_dirs.iter().filter(|_| config.is_broker()).map(&check).collect())
+        .await;
 }
 
 async fn describe(config: &Config, dir: &Path, holder: Option<u32>) -> Check {

@@ -1,8 +1,8 @@
-//! Checks the I/O back end, CPUs, memory, the open file limit and shared memory.
+//! Checks the I/O back end, CPUs, memory, the limits on files and shared memory.
 
 use super::check::{Check, Findings, Status, count, size};
 use super::{directories, procfs};
-use broker::server::HostPlan;
+use broker::server::{HostPlan, access};
 use config::{Config, TailShared};
 use runtime::RuntimeError;
 use runtime::io_backend::IoChoice;
@@ -25,6 +25,9 @@ pub(super) fn check(config: &Config, findings: &Findings) {
     };
     findings.add(cpus(&plan));
     findings.add(open_files(&plan));
+    if let Err(why) = access::check_file_size(config) {
+        findings.add(Check::of_message(Status::Fail, "file-size", &why, "remove the limit"));
+    }
     if config.is_broker() {
         findings.add(memory(&plan));
         for warning in &plan.warnings {

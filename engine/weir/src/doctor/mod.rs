@@ -177,12 +177,18 @@ fn check_node(report: &mut Report, args: &ArgMatches, wants_metrics: bool, deadl
     for job in node_jobs(&config, wants_metrics, deadlines.requests) {
         add_results(report, job, deadlines.checks);
     }
-    // This check comes last, because it may use up the limits that the others need.
+    // This check follows the others, because it may use up the limits that they need.
     let on_timeout = Check::warn("threads", "starting the threads timed out", "raise --timeout");
+    let own = Arc::clone(&config);
     let job = Job::start(on_timeout, move |results| {
-        machine::threads(&config).into_iter().for_each(|one| Findings(results.clone()).add(one));
+        machine::threads(&own).into_iter().for_each(|one| Findings(results.clone()).add(one));
     });
     add_results(report, job, deadlines.checks);
+    // Reading the journals any earlier would slow the measured syncs down.
+    let on_timeout =
+        Check::warn(contents::NAME, "reading the journals timed out", "raise --timeout");
+    let checks = async move |found: &Findings| contents::check_journals(&config, found).await;
+    add_results(report, Job::of_checks(on_timeout, checks), deadlines.checks);
 }
 
 fn add_results(report: &mut Report, job: Job<Finding>, deadline: Nanos) {
