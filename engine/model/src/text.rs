@@ -169,7 +169,20 @@ fn address_password(text: &str, at: usize) -> Option<Range<usize>> {
     let (user, password) = text[..at].rsplit(char::is_whitespace).next()?.split_once(':')?;
     let is_other_syntax =
         user.ends_with("file") || password.starts_with("//") || text[at..].starts_with("@sha256:");
-    (!is_other_syntax).then(|| at - password.len()..at)
+    let word = text[..word_end(text, at)].rsplit(char::is_whitespace).next()?;
+    (!is_other_syntax && !is_voter_list(word)).then(|| at - password.len()..at)
+}
+
+/// Whether a word is `ID@HOST:PORT,...`, alone or as the value of a setting.
+fn is_voter_list(word: &str) -> bool {
+    let is_voter = |voter: &str| {
+        let parts = voter.split_once('@').and_then(|(id, at)| Some((id, at.rsplit_once(':')?)));
+        parts.is_some_and(|(id, (host, port))| {
+            id.parse::<i32>().is_ok() && port.parse::<u16>().is_ok() && !host.contains('@')
+        })
+    };
+    let (name, list) = word.rsplit_once('=').unwrap_or(("", word));
+    !name.contains([':', '@']) && list.trim_end_matches(',').split(',').all(is_voter)
 }
 
 /// The secrets that a program received as arguments, for removal from messages that quote them.
@@ -260,6 +273,8 @@ mod tests {
             ("https://me:two words@h", "https://me:***@h"),
             ("https://abc@h/x?sig=abc", "https://***@h/x?***"),
             ("me:abc@h:9092", "me:***@h:9092"),
+            ("me:abc=1@h:9092", "me:***@h:9092"),
+            ("1@a:9093,me:abc@h:9092", "1@a:***@h:9092"),
             ("ssl.key.password=a --b", "ssl.key.password=***"),
             ("ssl.key.password = a", "ssl.key.password = ***"),
             ("ssl.key.password: a", "ssl.key.password: ***"),
@@ -288,6 +303,8 @@ mod tests {
             "--payload=file:/a@b",
             "--password-file=a",
             "kill@5s+1s",
+            "1@a:9093,2@[::1]:9093,3@c:9093",
+            "--override=controller.quorum.voters=1@a:9093,2@b:9093",
             "delegation.token.max.lifetime.ms=5",
             "ssl.key.password=${env:PASSWORD}",
         ] {
