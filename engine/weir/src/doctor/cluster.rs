@@ -5,13 +5,15 @@ use super::bundle;
 use super::check::{Check, Findings, count};
 use super::cluster_state::{self, BrokerSettings};
 use super::job::time_until;
+use admin::{HealthCheck, Outcome};
 use client::{ClientError, ErrorKind};
 use client::{Cluster, Connection, Settings, within};
 use model::ErrorCode;
 use model::text::{REDACTED, is_secret_name, printable, redacted};
-use runtime::clock::Nanos;
+use runtime::clock::{self, Nanos};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 use wire::messages::{
     DescribeConfigsEntry, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
     Message, MetadataRequest, MetadataResponse,
@@ -49,12 +51,31 @@ fn host_and_port(host: &str, port: impl std::fmt::Display) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
+/// Rejects checks that name a node as unresponsive although its `limit` was too short for a client
+/// whose request on a new connection `took` this long.
+fn unless_too_distant(
+    checks: Vec<HealthCheck>,
+    took: Duration,
+    limit: Duration,
+) -> Result<Vec<HealthCheck>, String> {
+    let is_timeout = |check: &HealthCheck| {
+        ["controller", "unreachable-brokers"].contains(&check.name)
+            && check.outcome == Outcome::Critical
+    };
+    match limit < 2 * took && checks.iter().any(is_timeout) {
+        true => {
+            Err(format!("a new connection takes {took:.1?}, and each node had only {limit:.1?}"))
+        }
+        false => Ok(checks),
+    }
+}
+
 impl Probe<'_> {
     pub(super) async fn check(&self, servers: &str) {
-        let Some((address, metadata)) = self.bootstrap(servers).await else { return };
+        let Some((address, metadata, took)) = self.bootstrap(servers).await else { return };
         let brokers = metadata.brokers.iter();
         let brokers = join_all(brokers.map(|one| self.broker(one.node_id, &one.host, one.port)));
-        let (brokers, health) = runtime::both(brokers, self.health(address)).await;
+        let (brokers, health) = runtime::both(brokers, self.health(address, took)).await;
         let (checks, settings): (Vec<_>, Vec<_>) = brokers.into_iter().unzip();
         let settings: Vec<BrokerSettings> = settings.into_iter().flatten().collect();
         let checks =
@@ -62,13 +83,14 @@ impl Probe<'_> {
         checks.for_each(|check| self.findings.add(check));
     }
 
-    /// Runs the checks of `weir cluster health`.
-    async fn health(&self, address: &str) -> Vec<Check> {
+    /// Runs the checks of `weir cluster health`. A request on a new connection `took` this long.
+    async fn health(&self, address: &str, took: Duration) -> Vec<Check> {
         let limit = time_until(self.finish_by);
         let checks = async {
             let mut cluster = Cluster::open_first(address, &self.settings).await?;
             // The rest of the time is for the requests that follow a broker's timeout.
-            admin::health_checks(&mut cluster, time_until(self.finish_by) * 2 / 3).await
+            let limit = time_until(self.finish_by) * 2 / 3;
+            unless_too_distant(admin::health_checks(&mut cluster, limit).await?, took, limit)
         };
         let timed_out = || Err(format!("the checks did not finish within {limit:.1?}"));
         match within(limit, checks).await.unwrap_or_else(timed_out) {
@@ -94,24 +116,32 @@ impl Probe<'_> {
         within(limit, exchange).await.ok_or_else(|| ErrorKind::TimedOut.with(timed_out()))?
     }
 
-    /// Returns the first bootstrap broker that responds, with its metadata.
-    async fn bootstrap<'s>(&self, servers: &'s str) -> Option<(&'s str, MetadataResponse)> {
+    /// Returns the first bootstrap broker that responds, with its metadata and the time that it took.
+    async fn bootstrap<'s>(
+        &self,
+        servers: &'s str,
+    ) -> Option<(&'s str, MetadataResponse, Duration)> {
         const NAME: &str = "cluster.bootstrap";
-        const REMEDY: &str = "check the address, the broker's log and --command-config";
+        const REMEDY: &str =
+            "check the address, the broker's log and --command-config, or raise --timeout";
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-        let fetch =
-            |server| self.request::<_, MetadataResponse>(server, &request, self.bootstrap_by);
-        let responses = join_all(servers.split(',').map(fetch)).await;
+        let started = clock::now();
+        let fetch = async |server| {
+            let response = self.request::<_, MetadataResponse>(server, &request, self.bootstrap_by);
+            let metadata = response.await?;
+            Ok::<_, ClientError>((metadata, Duration::from_nanos(clock::now().since(started))))
+        };
+        let responses = join_all(servers.split(',').map(&fetch)).await;
         let has_response = responses.iter().any(Result::is_ok);
         let mut first = None;
         for (server, response) in servers.split(',').zip(responses) {
             self.findings.add(match response {
-                Ok(metadata) => {
+                Ok((metadata, took)) => {
                     let brokers = count(metadata.brokers.len(), "broker");
                     let id = metadata.cluster_id.clone().unwrap_or_default();
                     let value = format!("{server} lists {brokers} of cluster {id}");
-                    let (_, known): &(_, MetadataResponse) =
-                        first.get_or_insert((server, metadata));
+                    let (_, known, _): &(_, MetadataResponse, _) =
+                        first.get_or_insert((server, metadata, took));
                     match known.cluster_id.as_deref().unwrap_or_default() == id {
                         true => Check::ok(NAME, value),
                         false => Check::fail(NAME, value, "list only brokers of one cluster"),
@@ -196,4 +226,23 @@ fn without_secret(entry: DescribeConfigsEntry) -> (String, String) {
         false => redacted(entry.value.as_deref().unwrap_or_default()),
     };
     (entry.name, value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unresponsive_broker_counts_only_if_it_had_twice_the_time_of_a_new_connection() {
+        let is_kept = |name, outcome, took_ms| {
+            let check =
+                HealthCheck { name, outcome, affected: 1, finding: String::new(), remedy: None };
+            let [took, limit] = [took_ms, 1000].map(Duration::from_millis);
+            unless_too_distant(vec![check], took, limit).is_ok()
+        };
+        assert!(!is_kept("unreachable-brokers", Outcome::Critical, 900));
+        assert!(is_kept("unreachable-brokers", Outcome::Critical, 100));
+        assert!(is_kept("unreachable-brokers", Outcome::Ok, 900));
+        assert!(is_kept("offline-partitions", Outcome::Critical, 900));
+    }
 }
