@@ -61,8 +61,7 @@ pub(crate) async fn form(node: &Rc<Node>) -> Result<(), QuorumError> {
 
 /// Applies the checks of `form` that need no other controller. `cluster_id` is the stored one.
 pub(crate) fn check_alone(settings: &Settings, cluster_id: &str) -> Result<(), QuorumError> {
-    let own = settings.listeners.first().map(|own| format!("{}:{}", own.at.host, own.at.port));
-    let is_only_server = settings.servers == own.as_slice();
+    let is_only_server = settings.servers.len() == 1 && settings.listed_id().is_some();
     match cluster_id {
         "" if settings.servers.is_empty() => new_cluster(settings, Vec::new()).map(drop),
         "" if is_only_server => check_voter_ids(settings, &[settings.node_id]),

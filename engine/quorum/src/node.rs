@@ -109,6 +109,17 @@ pub struct Settings {
     pub report: fn(Report<'_>),
 }
 
+impl Settings {
+    /// The id with which `ids` lists the advertised address of this controller.
+    #[must_use]
+    pub fn listed_id(&self) -> Option<i32> {
+        let numeric = |address: &str| address.replace("localhost:", "127.0.0.1:");
+        let own = self.listeners.first().map(|own| format!("{}:{}", own.at.host, own.at.port))?;
+        let place = self.servers.iter().position(|server| numeric(server) == numeric(&own))?;
+        self.ids.as_ref()?.get(place).copied()
+    }
+}
+
 /// The part of a controller's state that other threads may access.
 #[derive(Default)]
 pub struct Handle {

@@ -64,6 +64,14 @@ pub async fn examine_data(config: &Config) -> Result<Vec<(String, &'static str)>
     let settings = embedded_controller::settings(&config, here, vec![first], String::new(), &owner);
     let found = quorum::examine(&settings).await?;
     check_enforces(&config, &found.secured)?;
+    let is_new = found.cluster_id.is_empty();
+    if let Some(id) = settings.listed_id().filter(|id| is_new && *id != settings.node_id) {
+        let why = format!(
+            "controller.quorum.voters lists this controller's address with the id {id}, so a new \
+             cluster cannot bootstrap"
+        );
+        warnings.push((why, "list each address with the node.id of its controller"));
+    }
     if let Some(own) = owner.member_of.as_ref().filter(|_| !found.cluster_id.is_empty()) {
         check_same_cluster(own, &found.cluster_id).map_err(|error| error.to_string())?;
     }

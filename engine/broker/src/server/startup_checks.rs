@@ -1,6 +1,5 @@
 //! Checks at startup that the log directories match the node's settings, and logs what recovery found.
 
-use crate::observe::partition_log::with_remedy;
 use crate::server::cluster_id;
 use crate::shard::node::check_enforces;
 use config::Config;
@@ -122,7 +121,7 @@ pub(crate) fn log_recovery_results(found: &Found) {
             error!(
                 "Journal recovery failed, so every partition in the log directory is offline.",
                 dir = dir.path().display(),
-                error = with_remedy(lost)
+                error = lost
             );
         }
         if !dir.was_clean() && !dir.is_new() {

@@ -19,7 +19,7 @@ use crate::journal::replay::{PartitionNotes, Replay, replay_within};
 use crate::log::left_tails::LeftTails;
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::{BrokerId, DirectoryId, TopicId, TopicPartition};
-use runtime::timer;
+use runtime::{fs, timer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -228,8 +228,12 @@ pub async fn examine(paths: &[PathBuf], node_id: BrokerId) -> Result<Examined, S
     let stored = usable.iter().filter_map(|(path, stored)| Some((*path, stored.as_ref()?)));
     let cluster_id = DataDir::shared_cluster_id(stored)?;
     let dirs: Vec<&Path> = usable.iter().map(|(path, _)| *path).collect();
-    let names = dirs.iter().flat_map(|dir| runtime::fs::list(&dir.join("partitions"))).flatten();
-    let names = Vec::from_iter(names);
+    let mut names = Vec::new();
+    for root in dirs.iter().map(|dir| dir.join("partitions")) {
+        let is_file = |error: std::io::Error| error.kind() == std::io::ErrorKind::NotADirectory;
+        let listed = fs::list(&root).into_iter().flatten();
+        names.extend(listed.filter(|name| !fs::list(&root.join(name)).is_err_and(is_file)));
+    }
     let has_partitions = names.iter().any(|name| TopicPartition::parse(name).is_some());
     let catalog = merge_catalogs(&dirs, has_partitions, &failed).await?.catalog;
     let ids = usable.iter().filter_map(|(_, stored)| Some(stored.as_ref()?.directory_id));
@@ -420,7 +424,7 @@ fn is_listed(
 /// directory is missing.
 fn remove_unused(data_dir: &Path, id: TopicPartition, is_complete: bool) {
     if is_complete {
-        let _ = runtime::fs::remove_dir(&data_dir.join("partitions").join(id.to_string()));
+        let _ = fs::remove_dir(&data_dir.join("partitions").join(id.to_string()));
     }
 }
 
@@ -527,9 +531,9 @@ impl Found {
         let FoundDir { dir, replay, .. } = &self.dirs[number];
         let root = dir.path().join("partitions");
         if !replay.partitions.contains_key(&id)
-            && runtime::fs::remove_dir(&root.join(id.to_string())).is_ok()
+            && fs::remove_dir(&root.join(id.to_string())).is_ok()
         {
-            let _ = runtime::fs::sync_dir(&root).await;
+            let _ = fs::sync_dir(&root).await;
         }
     }
 

@@ -224,6 +224,10 @@ const FAULTS: &[Fault] = &[
     ("a lost journal", |s| s.set(JOURNAL).used().shell("rm -r \"$1\"/journal"), CONTENTS, Warns, Act("weir repair", Site::repair)),
     ("a journal that ends inside a block", |s| s.set(JOURNAL).used().shell("truncate -s 50000 \"$1\"/journal/*"), CONTENTS, Warns, Act("weir repair", Site::repair)),
     ("a sole voter with another id", |s| s.set(COMBINED).set("controller.quorum.voters=2@127.0.0.1:{1}"), CONTENTS, Refuses, Set("node.id", "node.id=2")),
+    ("a sole voter on localhost with another id", |s| s.set(COMBINED).set("controller.quorum.voters=2@localhost:{1}"), CONTENTS, Refuses, Set("node.id", "node.id=2")),
+    ("one of three voters with another id", |s| s.set(OF_THREE).set("controller.quorum.bootstrap.servers= controller.quorum.voters=2@127.0.0.1:{0},3@127.0.0.1:{1},4@127.0.0.1:{2}"), "warn dir.contents", Runs, Set("node.id", "node.id=2")),
+    ("a lost journal in a cluster", |s| s.set(COMBINED).set(JOURNAL).used().shell("rm -r \"$1\"/journal"), "warn dir.contents", Runs, Act("without another replica", Site::repair)),
+    ("a file in place of a partition", |s| s.used().backed_up().shell("for p in \"$1\"/partitions/*; do rm -r \"$p\"; install -o 54321 /dev/null \"$p\"; done"), "warn dir.contents", Runs, Act("from a backup", Site::restore)),
     ("a file size limit", |s| s.limit("fsize=100000000"), "fail file-size", Warns, Act("ulimit -f", Site::unlimit)),
     ("a newer format", |s| s.used().newer_format(), CONTENTS, Refuses, Act("the release that wrote it", Site::restore)),
     ("ACLs without an authorizer", Site::with_acl, CONTENTS, Refuses, Set("StandardAuthorizer", AUTHORIZER)),
@@ -283,6 +287,8 @@ impl Site {
     fn repair(&mut self) -> &mut Self {
         let repair = default_broker(&[]).without_defaults().subcommand("repair").launcher(&AS_USER);
         let repair = repair.args([self.path("{data}").to_str().unwrap(), "--execute"]);
+        let repair =
+            repair.args(self.settings.contains("process.roles").then_some("--partition=t-0"));
         assert!(repair.command().unwrap().status().unwrap().success(), "{}", repair.log());
         self
     }

@@ -48,7 +48,7 @@ pub(super) async fn check(config: &Config, findings: &Findings) {
     checks.into_iter().for_each(|check| findings.add(check));
 }
 
-/// Replays the journals of a stopped broker, and reports only failures.
+/// Replays the journals of a stopped broker, and reports only problems.
 pub(super) async fn check_journals(config: &Config, findings: &Findings) {
     let check = async |dir: &PathBuf| {
         let is_stopped = || directories::running_node(dir).is_none();
@@ -58,7 +58,13 @@ pub(super) async fn check_journals(config: &Config, findings: &Findings) {
             && is_stopped()
             && access::check_files(config, dir, usize::MAX).is_ok()
         {
-            findings.add(failure(&why));
+            let remedy = "start the broker, which replicates its partitions again, and run `weir \
+                          repair` only for those without another replica";
+            let failure = failure(&why);
+            findings.add(match config.member {
+                Some(_) => Check::warn(NAME, failure.value, remedy),
+                None => failure,
+            });
         }
     };
     runtime::all(config.data_dirs.iter().filter(|_| config.is_broker()).map(&check).collect())
