@@ -395,7 +395,7 @@ impl LogDir {
 
     /// Waits for a permit to open one more file. If none is free, `log` closes its own idle files
     /// first, so that it never waits for a permit that it holds. Then other logs close theirs,
-    /// oldest first.
+    /// oldest first. The caller must not be using another file.
     pub(crate) async fn acquire_file_permit(&self, log: &impl Tenant) -> Held {
         if !self.files.has_room(1) {
             log.close_files();

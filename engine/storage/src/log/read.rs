@@ -322,11 +322,13 @@ impl Log {
         if via == Via::Direct || stable == 0 {
             return self.read_window(index, position, len).await;
         }
-        let file = self.cached_file(index).await?;
+        // The last page comes first. Readers that each held one file while they waited for the permit
+        // of a second could use up all permits.
         let last_page = match len - stable {
             0 => None,
             rest => Some(self.read_window(index, stable_end, rest).await?),
         };
+        let file = self.cached_file(index).await?;
         let (mut read, mut writer) =
             file.file().read_at(self.read_buffer(len), u64::from(position), stable).await;
         // A file that has lost its end still has the batches before that.
