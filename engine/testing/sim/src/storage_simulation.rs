@@ -482,8 +482,10 @@ impl Life {
             self.machine.outcome.borrow_mut().frames += journal.frames();
             return opened.dir.close_clean().await.is_ok();
         }
-        // Wait until the journal has written the entries that it delays.
-        timer::sleep(Duration::from_millis(200)).await;
+        // Wait until the journal has written the entries that it delays. If the disk has been full,
+        // its checkpoint and its rotation may each have to retry after a second.
+        let may_have_been_full = self.machine.disk.is_full_for(1 << 30);
+        timer::sleep(Duration::from_millis(if may_have_been_full { 2_500 } else { 200 })).await;
         self.machine.outcome.borrow_mut().frames += journal.frames();
         // On a full disk, the journal may still be waiting for room for its `Synced` entries.
         !opened.home.health().is_offline()
