@@ -135,9 +135,9 @@ fn lookups_by_offset_and_timestamp_are_exact_across_segments_and_the_journal() {
 }
 
 /// The CRC does not cover a batch's base offset. If corruption lowers it, a consumer would skip
-/// records.
+/// records. Nor does it cover the leader epoch, from which a follower decides where to truncate.
 #[test]
-fn batch_with_a_wrong_base_offset_is_reported_as_corrupt_not_skipped() {
+fn batch_with_a_wrong_base_offset_or_leader_epoch_is_reported_as_corrupt_not_skipped() {
     let disk = Disk::default();
     simulate(&disk, async { filled(&TailCache::new(0), 20).await.0.log_end() });
     let is_segment = |path: &PathBuf| path.extension().is_some_and(|kind| kind == "log");
@@ -147,13 +147,15 @@ fn batch_with_a_wrong_base_offset_is_reported_as_corrupt_not_skipped() {
         let log = reopened(&home, &found).await.unwrap();
         let end = log.log_end();
         let first = read(&log, Offset(0), end).await.unwrap();
-        // The batch with offsets 3 to 5 now claims 2 to 4.
-        disk.flip_bit(&segment, first.len() as u64 + 7, 0);
-        let refused = read(&log, Offset(5), end).await.unwrap_err();
-        assert!(matches!(refused, StorageError::Corrupt { .. }), "{refused}");
-        assert_eq!(read(&log, Offset(0), end).await.unwrap(), first);
-        disk.flip_bit(&segment, first.len() as u64 + 7, 0);
-        assert!(!read(&log, Offset(5), end).await.unwrap().is_empty());
+        // The batch with offsets 3 to 5 claims 2 to 4, and then epoch 0 instead of 1.
+        for position in [7, 15].map(|in_header| first.len() as u64 + in_header) {
+            disk.flip_bit(&segment, position, 0);
+            let refused = read(&log, Offset(5), end).await.unwrap_err();
+            assert!(matches!(refused, StorageError::Corrupt { .. }), "{refused}");
+            assert_eq!(read(&log, Offset(0), end).await.unwrap(), first);
+            disk.flip_bit(&segment, position, 0);
+            assert!(!read(&log, Offset(5), end).await.unwrap().is_empty());
+        }
     });
 }
 

@@ -1,4 +1,4 @@
-//! Tests log truncation (without a journal, during compaction, and to invalid offsets), and the
+//! Tests log truncation (through a crash, during compaction, and to invalid offsets), and the
 //! repair of corrupt batches from another replica.
 
 use model::record_batch::BatchBuilder;
@@ -15,7 +15,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::{
-    CompactionPlan, Log, LogDir, PartitionNotes, Read, Refilled, Replay, StorageError, TailCache,
+    CompactionPlan, Journal, Log, LogDir, PartitionNotes, Read, Refilled, Replay, StorageError,
+    TailCache, replay,
 };
 
 const SETTINGS: LogSettings = LogSettings { segment_bytes: 20_000, segment_ms: i64::MAX };
@@ -159,6 +160,60 @@ fn crash_during_truncation_without_a_journal_leaves_a_valid_log() {
         }
     }
     assert!(stopped > 50 && between > 10, "{stopped} stops, {between} during a truncation");
+}
+
+/// Opens the log as a start does, in a directory with a journal.
+async fn open_with_journal() -> Rc<Log> {
+    let data = Path::new("/d");
+    fs::create_dir_all(&data.join("partitions")).unwrap();
+    fs::sync_file_system(data).await.unwrap();
+    let found = replay(data).await.unwrap();
+    let journal = Journal::new(data, 0, 1 << 20, true, found.start_of(0));
+    let home = LogDir::new(data, true, &TailCache::new(1 << 20), Some(journal), Arc::default());
+    let notes = found.partitions.get(&id()).cloned().unwrap_or_default();
+    let (log, _) = Log::open(&home, id(), SETTINGS, &notes).await.unwrap();
+    home.sync_names().await.unwrap();
+    home.sync_recovered().await.unwrap();
+    home.journal().unwrap().begin().await.unwrap();
+    log
+}
+
+/// The journal still holds the truncated batches, which recovery must not restore.
+#[test]
+fn crash_during_truncation_with_a_journal_removes_all_truncated_batches_or_none() {
+    const BATCHES: u8 = 20;
+    let all = Vec::from_iter((0..BATCHES).map(|n| (i64::from(n) * RECORDS, n, 1)));
+    for kept in [2, 7, 10, 18] {
+        let mut finished_by_recovery = 0;
+        for step in 0.. {
+            let (disk, is_filled) = (Disk::default(), Cell::new(false));
+            let simulation = Simulation::new(disk.clone(), 1).stopping_at(step);
+            let machine = Runtime::new(Io::Simulated(simulation)).unwrap();
+            let ended = machine.block_on(async {
+                let log = open_with_journal().await;
+                for number in 0..BATCHES {
+                    append(&log, number, 1);
+                    log.flush(true).await.unwrap();
+                }
+                flush(&log).await;
+                is_filled.set(true);
+                log.truncate(Offset(kept as i64 * RECORDS)).await.unwrap();
+            });
+            drop(machine);
+            if !is_filled.get() {
+                continue;
+            }
+            disk.power_cut(step);
+            let after = simulate(&disk, async { read_all(&*open_with_journal().await).await });
+            let is_truncated = after == all[..kept];
+            assert!(is_truncated || ended.is_err() && after == all, "{kept}, {step}: {after:?}");
+            if ended.is_ok() {
+                break;
+            }
+            finished_by_recovery += usize::from(is_truncated);
+        }
+        assert!(finished_by_recovery > 2, "{kept}: {finished_by_recovery}");
+    }
 }
 
 #[test]
