@@ -6,16 +6,19 @@
 use config::Config;
 use model::text::shell_quoted;
 use runtime::volume::{Volume, user_id};
-use std::collections::VecDeque;
-use std::fs::{self, Metadata, OpenOptions};
+use std::collections::{BTreeSet, VecDeque};
+use std::fs::{self, DirEntry, FileType, OpenOptions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use storage::directory::data_dir::DataDir;
 use storage::directory::notes;
 
 /// The subdirectory that holds a controller's files.
 const METADATA_LOG: &str = "__cluster_metadata-0";
+/// A start examines at most this many files in each directory, so that a large one does not delay
+/// it. `weir doctor` examines all of them.
+pub(super) const EXAMINED_FILES_MAX: usize = 10_000;
 /// The default of `log.segment.bytes`.
 const DEFAULT_SEGMENT_BYTES: u64 = 1 << 30;
 
@@ -27,6 +30,11 @@ pub enum Unwritable {
     /// The file system is read-only. One such log directory among others is a failed disk, which
     /// the broker takes offline.
     ReadOnly(String),
+}
+
+/// The log directories and the directory of the metadata log.
+pub(super) fn directories(config: &Config) -> BTreeSet<&PathBuf> {
+    config.data_dirs.iter().chain(config.controller.iter().map(|here| &here.dir)).collect()
 }
 
 fn is_log_dir(config: &Config, dir: &Path) -> bool {
@@ -136,7 +144,17 @@ pub fn check_files(config: &Config, dir: &Path, files_max: usize) -> Result<(), 
             setting_of(config, dir)
         ));
     }
-    let Some(path) = first_denied(dir, is_log_dir(config, dir), files_max) else { return Ok(()) };
+    let is_unusable = |entry: &DirEntry, is_note: bool| {
+        has_wrong_type(entry, |kind| !kind.is_file() && !kind.is_symlink())
+            || is_denied(entry, !is_note)
+    };
+    let path = match find(dir, is_log_dir(config, dir), files_max, is_unusable) {
+        None => return Ok(()),
+        Some(path) if is_data_file(&path) && path.metadata().is_ok_and(|one| !one.is_file()) => {
+            return Err(not_a_file(&path));
+        }
+        Some(path) => path,
+    };
     let remedy = match path.ancestors().find(|one| one.parent() == Some(dir)) {
         Some(entry) if !is_dedicated(dir).unwrap_or(false) => take_over(entry),
         Some(_) => take_over(dir),
@@ -147,7 +165,46 @@ pub fn check_files(config: &Config, dir: &Path, files_max: usize) -> Result<(), 
     Err(format!("{name}: user {user} cannot read and write {}; {remedy}", path.display()))
 }
 
-fn first_denied(top: &Path, is_log_dir: bool, mut files_left: usize) -> Option<PathBuf> {
+/// Checks that no named pipe has the name of a data file, because opening it would block forever.
+///
+/// # Errors
+/// The first such pipe, with the remedy.
+pub fn check_no_pipes(config: &Config) -> Result<(), String> {
+    let is_pipe = |entry: &DirEntry, _| has_wrong_type(entry, |kind| kind.is_fifo());
+    let search = |dir: &PathBuf| find(dir, is_log_dir(config, dir), EXAMINED_FILES_MAX, is_pipe);
+    let found = directories(config).into_iter().filter_map(search).find(|path| is_data_file(path));
+    found.map_or(Ok(()), |path| Err(not_a_file(&path)))
+}
+
+fn not_a_file(path: &Path) -> String {
+    format!("{} is not a regular file; restore the directory from a backup", path.display())
+}
+
+/// Whether the path has the name of a superblock, a catalog, a journal, a segment or an index.
+fn is_data_file(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let is_numbered = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
+    match name.split_once('.') {
+        Some(("superblock" | "catalog", "0" | "1")) => true,
+        Some((number, "0" | "1" | "2" | "log" | "idx")) => {
+            !number.is_empty() && is_numbered(number)
+        }
+        _ => false,
+    }
+}
+
+fn has_wrong_type(entry: &DirEntry, is_wrong: fn(FileType) -> bool) -> bool {
+    entry.file_type().is_ok_and(is_wrong) && is_data_file(&entry.path())
+}
+
+/// Returns the first of the node's entries for which `matches` holds, or the first directory that
+/// this user cannot list. `matches` also learns whether the entry is a note.
+fn find(
+    top: &Path,
+    is_log_dir: bool,
+    mut files_left: usize,
+    matches: impl Fn(&DirEntry, bool) -> bool,
+) -> Option<PathBuf> {
     let mut dirs = VecDeque::from([top.to_owned()]);
     while let Some(dir) = dirs.pop_front() {
         // Other errors prove nothing, because a running node removes files.
@@ -164,17 +221,17 @@ fn first_denied(top: &Path, is_log_dir: bool, mut files_left: usize) -> Option<P
                 continue;
             }
             files_left = files_left.checked_sub(1)?;
-            let Ok(found) = entry.metadata() else { continue };
-            if is_denied(&path, &found, !is_note) {
+            if matches(&entry, is_note) {
                 return Some(path);
             }
-            dirs.extend(found.is_dir().then_some(path));
+            dirs.extend(entry.file_type().is_ok_and(|kind| kind.is_dir()).then_some(path));
         }
     }
     None
 }
 
-fn is_denied(path: &Path, found: &Metadata, writes: bool) -> bool {
+fn is_denied(entry: &DirEntry, writes: bool) -> bool {
+    let (path, Ok(found)) = (&entry.path(), entry.metadata()) else { return false };
     let needed = if found.is_dir() { 0o700 } else { 0o600 };
     if found.uid() == user_id() && found.mode() & needed == needed {
         return false;

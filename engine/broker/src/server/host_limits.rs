@@ -3,7 +3,7 @@
 //! Everything that can refuse a start is checked here, before any log directory is changed.
 
 use crate::network::open_files::LIMIT_IS_LOW;
-use crate::server::access::{self, Unwritable};
+use crate::server::access::{self, EXAMINED_FILES_MAX, Unwritable};
 use crate::server::reachability;
 use crate::server::scaling::Utilization;
 use crate::server::sizing::{self, Fitted, Host};
@@ -13,7 +13,7 @@ use config::{Config, TailShared};
 use runtime::io_backend::{self, IoChoice};
 use runtime::threads::Threads;
 use runtime::{Runtime, RuntimeError, process, thread, topology};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use storage::directory::data_dir::DataDir;
@@ -23,9 +23,6 @@ const MEMORY_DIR: &str = "/dev/shm";
 /// If the host's memory is below this size, the broker spends some CPU time to return freed memory
 /// to the system at once.
 const SCARCE_MEMORY_BYTES: usize = 512 * 1024 * 1024;
-/// A start examines the owner of at most this many files in each directory, so that a large one does
-/// not delay it. `weir doctor` examines all of them.
-const EXAMINED_FILES_MAX: usize = 10_000;
 pub(crate) const CONTROLLER_THREAD: &str = "weir-controller";
 pub(crate) const METRICS_THREAD: &str = "weir-metrics";
 pub(crate) const OAUTH_THREAD: &str = "weir-oauth";
@@ -130,9 +127,7 @@ pub(super) fn reserve_threads(
 
 /// Logs the problems with which a node can start, but perhaps not serve.
 fn warn_of_files_and_listeners(config: &Config) {
-    let log_dirs = config.data_dirs.iter();
-    let metadata_dir = config.controller.iter().map(|here| &here.dir);
-    for dir in log_dirs.chain(metadata_dir).collect::<BTreeSet<_>>() {
+    for dir in access::directories(config) {
         if let Err(why) = access::check_files(config, dir, EXAMINED_FILES_MAX) {
             warning!("The node cannot use some of its files: {why}.");
         }
@@ -151,6 +146,7 @@ fn warn_of_files_and_listeners(config: &Config) {
 /// the only line of output.
 pub(super) async fn check_directories(config: &Config) -> Result<(), String> {
     access::check_distinct(config)?;
+    access::check_no_pipes(config)?;
     for dir in config.data_dirs.iter().filter(|_| config.is_broker()) {
         DataDir::check_not_foreign(dir).map_err(|error| error.to_string())?;
     }

@@ -220,6 +220,10 @@ const FAULTS: &[Fault] = &[
     ("a lost catalog", |s| s.used().backed_up().shell("rm \"$1\"/catalog.*"), CONTENTS, Refuses, Act("from a backup", Site::restore)),
     ("a file in place of the partitions", |s| s.used().backed_up().shell("rm -r \"$1\"/partitions; touch \"$1\"/partitions; chown 54321 \"$1\"/partitions"), CONTENTS, Refuses, Act("from a backup", Site::restore)),
     ("a directory in place of the lock", |s| s.used().shell("rm \"$1\"/lock; mkdir -m 777 \"$1\"/lock"), CONTENTS, Refuses, Act("remove it", |s| s.shell("rmdir \"$1\"/lock"))),
+    ("a pipe in place of a journal", |s| s.set(JOURNAL).used().backed_up().shell("rm \"$1\"/journal/0.0; mkfifo -m 666 \"$1\"/journal/0.0"), CONTENTS, Refuses, Act("from a backup", Site::restore)),
+    ("a pipe in place of a superblock", |s| s.used().backed_up().shell("rm \"$1\"/superblock.0; mkfifo -m 666 \"$1\"/superblock.0"), CONTENTS, Refuses, Act("from a backup", Site::restore)),
+    ("a directory in place of a catalog", |s| s.used().backed_up().shell("for f in \"$1\"/catalog.*; do rm \"$f\"; mkdir -m 777 \"$f\"; done"), OWNER, Exits, Act("from a backup", Site::restore)),
+    ("a directory in place of a segment", |s| s.used().backed_up().shell("for f in \"$1\"/partitions/*/*.log; do rm \"$f\"; mkdir -m 777 \"$f\"; done"), OWNER, Warns, Act("from a backup", Site::restore)),
     ("lost partitions", |s| s.used().backed_up().shell("rm -r \"$1\"/partitions"), "warn dir.contents", Warns, Act("from a backup", Site::restore)),
     ("a lost journal", |s| s.set(JOURNAL).used().shell("rm -r \"$1\"/journal"), CONTENTS, Warns, Act("weir repair", Site::repair)),
     ("a journal that ends inside a block", |s| s.set(JOURNAL).used().shell("truncate -s 50000 \"$1\"/journal/*"), CONTENTS, Warns, Act("weir repair", Site::repair)),
@@ -254,6 +258,8 @@ const FAULTS: &[Fault] = &[
 #[rustfmt::skip]
 const SOUND: &[(&str, SetUp)] = &[
     ("files of others in a log directory", |s| s.used().shell("cd \"$1\"; mkdir -m 700 lost+found .snapshot; touch README")),
+    ("a folder and a pipe of others in a partition", |s| s.used().shell("for p in \"$1\"/partitions/*; do mkdir -m 777 \"$p\"/saved.log; mkfifo \"$p\"/pipe; done")),
+    ("a segment behind a link", |s| s.used().shell("f=$(echo \"$1\"/partitions/*/*.log); mv \"$f\" segment; ln -s \"$PWD\"/segment \"$f\"")),
     ("a directory shared through its group", |s| s.used().shell("chown -R 0 \"$1\"; chmod -R g+w \"$1\"")),
     ("a journal after a kill", |s| { s.set(JOURNAL).used().node().start().kill(); s }),
     ("a file size limit above the segments", |s| s.limit("fsize=4294967296")),

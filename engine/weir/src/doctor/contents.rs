@@ -14,6 +14,10 @@ fn failure(why: &str) -> Check {
 }
 
 pub(super) async fn check(config: &Config, findings: &Findings) {
+    // Reading a pipe would use up the time limit.
+    if let Err(why) = access::check_no_pipes(config) {
+        return findings.add(failure(&why));
+    }
     let (mut checks, mut is_accessible) = (Vec::new(), true);
     for dir in directories::all(config) {
         // `dir.owner` reports a directory that cannot be used at all.
@@ -54,9 +58,9 @@ pub(super) async fn check_journals(config: &Config, findings: &Findings) {
         let is_stopped = || directories::running_node(dir).is_none();
         // The node may start meanwhile, and `dir.owner` reports files that are not readable.
         if is_stopped()
+            && access::check_files(config, dir, usize::MAX).is_ok()
             && let Err(why) = examine_journals(config, dir).await
             && is_stopped()
-            && access::check_files(config, dir, usize::MAX).is_ok()
         {
             let remedy = "start the broker, which replicates its partitions again, and run `weir \
                           repair` only for those without another replica";
