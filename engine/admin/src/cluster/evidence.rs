@@ -40,7 +40,7 @@ pub(crate) struct Evidence {
     /// Why each of these unfenced brokers has not responded.
     pub(crate) unreachable: BTreeMap<i32, String>,
     pub(crate) controller: Controller,
-    pub(super) hidden: Vec<HiddenTopic>,
+    pub(crate) hidden: Vec<HiddenTopic>,
 }
 
 /// A connection also fails while its node is stopping or starting, so a failure that came quickly is

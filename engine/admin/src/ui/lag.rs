@@ -27,6 +27,8 @@ pub(super) struct Summary {
     is_rebalancing: bool,
     /// Whether the coordinator returned an error, or the sample is outdated.
     is_doubtful: bool,
+    /// A broker omits a group's offsets in a hidden topic without an error.
+    hides_topics: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +83,7 @@ impl Summary {
             ]
             .contains(&group.state.as_str()),
             is_doubtful: group.error.is_some(),
+            hides_topics: snapshot.hides_topics,
         }
     }
 
@@ -91,10 +94,8 @@ impl Summary {
     pub(super) fn progress(&self) -> Progress {
         let is_recent = self.lag_seconds.is_some_and(|seconds| seconds < KEEPING_UP_SECONDS);
         let has_lost_records = self.lag.deleted > Some(0);
-        let if_certain = |progress| match self.lag.is_complete() && !self.is_doubtful {
-            true => progress,
-            false => Progress::Unknown,
-        };
+        let is_certain = self.lag.is_complete() && !self.is_doubtful && !self.hides_topics;
+        let if_certain = |progress| if is_certain { progress } else { Progress::Unknown };
         match self.lag.at_least {
             None => Progress::Unknown,
             Some(_) if self.skips_partitions() => Progress::Behind,
@@ -120,8 +121,9 @@ impl Summary {
     pub(super) fn explain(&self, name: &str) -> String {
         let (progress, Total { at_least, deleted, uncommitted, unavailable, .. }) =
             (self.progress(), self.lag);
+        let may_have_offsets = unavailable > 0 || self.is_doubtful || self.hides_topics;
         let state = match (progress, self.lag_seconds) {
-            (Progress::Unknown, _) if at_least.is_some() || unavailable > 0 || self.is_doubtful => {
+            (Progress::Unknown, _) if at_least.is_some() || may_have_offsets => {
                 "has an unknown lag".to_owned()
             }
             (Progress::Unknown, _) => "has no committed offsets".to_owned(),
@@ -149,6 +151,9 @@ impl Summary {
         }
         if self.lag.is_ahead {
             details.push("a committed offset is beyond the log end".to_owned());
+        }
+        if self.hides_topics {
+            details.push("the ACLs hide topics that it may consume".to_owned());
         }
         details.extend(self.rate_in.map(|value| format!("{} in", rate(value))));
         details.extend(self.rate_out.map(|value| format!("{} out", rate(value))));
@@ -320,10 +325,11 @@ mod tests {
 
     #[test]
     fn group_with_an_unknown_part_is_never_current_or_keeping_up() {
-        let gaps: [fn(&mut Summary); 3] = [
+        let gaps: [fn(&mut Summary); 4] = [
             |s| s.lag.uncommitted = Some(500),
             |s| (s.lag.records, s.lag.unavailable) = (None, 1),
             |s| s.is_doubtful = true,
+            |s| s.hides_topics = true,
         ];
         for (gap, lag) in gaps.into_iter().flat_map(|gap| [(gap, 0), (gap, 7)]) {
             let (progress, sentence) = explained(|s| {

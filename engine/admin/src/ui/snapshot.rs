@@ -25,6 +25,8 @@ pub(super) struct Snapshot {
     pub(super) health_error: Option<String>,
     /// Whether the metadata may be stale, because no active controller responded.
     pub(super) is_stale: bool,
+    /// Whether the ACLs are known to hide a topic that a group could consume.
+    pub(super) hides_topics: bool,
     /// The number of partitions below `min.insync.replicas`.
     pub(super) under_min_isr: Option<usize>,
     /// Sentences about the parts of the sample that are missing.

@@ -1,7 +1,7 @@
 //! Puts the same groups before `weir group lag`, `weir group describe`, the console and the metrics,
 //! which must agree.
 
-use crate::common::BrokerExt;
+use crate::common::{BrokerExt, default_broker};
 use crate::console::fixture::Console;
 use crate::monitoring::{page, sum};
 use crate::produce_consume::{Running, numbers, text};
@@ -114,4 +114,32 @@ fn commands_console_and_metrics_agree_on_the_lag_of_each_group() {
             sum(&metrics, "weir_group_lag_unknown_partitions") > 0.0,
         ])
     });
+}
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn console_shows_no_group_as_up_to_date_while_the_acls_hide_a_topic() {
+    let authorizer =
+        ["--authorizer.class.name=StandardAuthorizer", "--allow.everyone.if.no.acl.found=true"];
+    let broker = default_broker(&authorizer).start();
+    let at = &broker.address;
+    for (topic, position) in [("open", "latest"), ("payroll", "earliest")] {
+        text(at, &format!("topic create {topic} -p 1"), "");
+        text(at, &format!("produce {topic}"), &numbers(0..20));
+        text(at, &format!("group reset-offsets g --topic {topic} --to-{position} --execute"), "");
+    }
+    let shown = |console: &Console| {
+        let group = console.json("/api/group?name=g");
+        json!([group["lag"], group["progress"], group.to_string().contains("ACLs hide")])
+    };
+    text(at, "acl allow User:other read --topic payroll", "");
+    let console = Console::start(at);
+    expect(json!([0, "unknown", true]), || shown(&console));
+
+    // No group consumes an internal topic, so hiding one changes no verdict.
+    text(at, "acl remove --principal User:other --topic payroll", "");
+    text(at, "acl allow User:other read --topic __consumer_offsets", "");
+    text(at, "group reset-offsets g --topic payroll --to-latest --execute", "");
+    let console = Console::start(at);
+    expect(json!([0, "current", false]), || shown(&console));
 }

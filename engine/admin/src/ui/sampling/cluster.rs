@@ -21,6 +21,8 @@ use wire::messages::{DescribeLogDirsResult, MetadataPartition, MetadataResponse,
 const RENEW_AFTER: Duration = Duration::from_secs(30);
 /// Each test of the connections between nodes costs every broker a handshake with every other.
 const PEER_TEST_AGE: Duration = Duration::from_secs(10);
+/// The topics of the coordinators. The metadata cannot mark a hidden one as internal.
+const INTERNAL: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
 pub(super) struct Sampler {
     bootstrap: String,
@@ -124,6 +126,7 @@ fn add_health(snapshot: &mut Snapshot, health: Health) {
     let Health { evidence, under_replicated, under_min_isr, .. } = health;
     snapshot.under_min_isr = under_min_isr.ok().map(|partitions| partitions.len());
     snapshot.is_stale = matches!(evidence.controller, probe::Controller::Missing(_));
+    snapshot.hides_topics = evidence.hidden.iter().any(|topic| !INTERNAL.contains(&&*topic.name));
     if let probe::Controller::Active { id, voters, .. } = evidence.controller {
         snapshot.controller = Controller { id: Some(id), voters };
     }
