@@ -274,3 +274,33 @@ impl Collector {
         self.held_bytes = others + *held;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::{PartitionIndex, TopicId};
+
+    /// A `Synced` entry usually accompanies a truncation and voids all appends, but replay must not
+    /// depend on that.
+    #[test]
+    fn truncation_keeps_only_the_journaled_bytes_before_it() {
+        let partition = TopicPartition { topic_id: TopicId([9; 16]), partition: PartitionIndex(3) };
+        let note = |kind, (segment, position, offset)| {
+            let at = LogPosition { segment: Offset(segment), position, offset: Offset(offset) };
+            Entry::note(kind, partition, at)
+        };
+        let append = |at, end| Entry { end: Offset(end), ..note(EntryKind::Append, at) };
+        let mut notes = PartitionNotes::default();
+        for entry in [
+            note(EntryKind::Synced, (0, 100, 1)),
+            append((0, 100, 1), 3),
+            append((3, 0, 3), 5),
+            note(EntryKind::Truncating, (0, 200, 2)),
+        ] {
+            notes.on_entry(&entry, Ok(SharedBytes::copy_of(&[7; 200])), || unreachable!());
+        }
+        let pending = notes.pending_appends(&[Offset::ZERO]);
+        let pending = Vec::from_iter(pending.map(|one| (one.at.offset, one.end, one.bytes.len())));
+        assert_eq!(pending, [(Offset(1), Offset(2), 100)]);
+    }
+}
