@@ -12,7 +12,7 @@ use quorum::ServedListener;
 use std::path::Path;
 use storage::directory::data_dir::DataDir;
 use storage::directory::data_dirs;
-use storage::error::MISSING_REMEDY;
+use storage::error::{DUPLICATE_REMEDY, MISSING_REMEDY};
 use wire::messages::ControllerListener;
 
 /// Checks that a start could replay the journals of a log directory that no broker uses.
@@ -43,14 +43,19 @@ pub async fn examine_data(config: &Config) -> Result<Vec<(String, &'static str)>
             "mount the missing volume and list it in log.dirs, unless you have replaced it";
         warnings.extend(found.warning.map(|why| (why, remedy)));
         // A broker in a cluster replicates a missing partition again.
-        if let Some(id) = found.absent.first().filter(|_| config.member.is_none()) {
+        let absent = if config.member.is_none() { &found.absent[..] } else { &[] };
+        for (ids, place, remedy) in [
+            (absent, "no log directory", MISSING_REMEDY),
+            (&found.duplicated, "several log directories", DUPLICATE_REMEDY),
+        ] {
+            let Some(id) = ids.first() else { continue };
             let topic = found.catalog.topics.iter().find(|topic| topic.id == id.topic_id);
-            let (name, count) = (topic.map_or("", |topic| &topic.name), found.absent.len());
+            let (name, count) = (topic.map_or("", |topic| &topic.name), ids.len());
             let why = format!(
-                "partitions are in no log directory and stay offline: {name}-{} ({count} in all)",
+                "partitions are in {place} and stay offline: {name}-{} ({count} in all)",
                 id.partition
             );
-            warnings.push((why, MISSING_REMEDY));
+            warnings.push((why, remedy));
         }
     }
     let mut config = config.clone();

@@ -210,6 +210,8 @@ pub struct Examined {
     pub warning: Option<String>,
     /// The partitions of the catalog that no directory has, although all directories are usable.
     pub absent: Vec<TopicPartition>,
+    /// The partitions of the catalog that have files in several directories.
+    pub duplicated: Vec<TopicPartition>,
 }
 
 /// Applies the checks of `find` without a lock or a write, and without replaying the journals.
@@ -243,8 +245,13 @@ pub async fn examine(paths: &[PathBuf], node_id: BrokerId) -> Result<Examined, S
     let (present, is_complete) =
         (BTreeSet::from_iter(present), warning.is_none() && failed.is_empty());
     let absent = catalog.ids().filter(|id| is_complete && !present.contains(id)).collect();
+    let is_duplicated = |id: &TopicPartition| {
+        let files = |dir: &&Path| fs::list(&dir.join("partitions").join(id.to_string())).ok();
+        dirs.iter().filter_map(files).filter(|names| !names.is_empty()).count() > 1
+    };
+    let duplicated = catalog.ids().filter(|id| dirs.len() > 1 && is_duplicated(id)).collect();
     let dirs = dirs.into_iter().map(Path::to_owned).collect();
-    Ok(Examined { dirs, cluster_id, catalog, warning, absent })
+    Ok(Examined { dirs, cluster_id, catalog, warning, absent, duplicated })
 }
 
 /// Replays the journals of a directory as `find` does, and discards the result. It takes no lock

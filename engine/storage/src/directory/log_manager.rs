@@ -11,7 +11,7 @@ use crate::directory::data_dirs::{Place, Recovery, retry_transient};
 use crate::directory::log_dir::{Health, LogDir, remove_partition, sweep_deleted};
 use crate::directory::moves;
 use crate::directory::reserve::{Reserve, Use, with_reserve, with_reserve_for};
-use crate::error::{ErrorScope, StorageError};
+use crate::error::{DUPLICATE_REMEDY, ErrorScope, StorageError};
 use crate::journal::journal::Journal;
 use crate::journal::known::{JOURNAL_FILES, KnownJournal, journal_path};
 use crate::journal::replay::{PartitionNotes, Replay};
@@ -361,7 +361,7 @@ impl LogManager {
             Some(Place::InSeveral(paths)) => {
                 let paths: Vec<_> = paths.iter().map(|path| path.display().to_string()).collect();
                 let error = StorageError::Unusable(format!(
-                    "the partition has records in each of {}; move all but one of them away",
+                    "the partition has records in each of {}; {DUPLICATE_REMEDY}",
                     paths.join(", ")
                 ));
                 self.carry_everywhere(id, replays);
