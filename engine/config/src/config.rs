@@ -215,6 +215,18 @@ impl Config {
         Ok(())
     }
 
+    /// Only the active controller has the ACLs, so the other voters accept super users alone.
+    fn warn_of_unprivileged_voter(&self, values: &Values) {
+        if self.controller.as_ref().is_some_and(|here| !here.is_sole)
+            && let Some(principal) = values.unprivileged_principal()
+        {
+            values.warn(format!(
+                "The controllers cannot elect a leader as {principal}, whatever the ACLs allow; add \
+                 it to super.users on every node."
+            ));
+        }
+    }
+
     fn warn_of_unused_security(&self, values: &Values) -> Result<(), String> {
         let proxies = values.proxies()?;
         if self.uses_oauth() || self.remote.store.is_some() {
@@ -410,6 +422,7 @@ impl Config {
         }
         config.key_sets = values.key_sets(config.served_listeners())?;
         config.warn_of_unused_security(values)?;
+        config.warn_of_unprivileged_voter(values);
         let warnings = values.warnings.borrow().clone();
         Ok(Self { set: values.set.clone(), warnings, ..config })
     }

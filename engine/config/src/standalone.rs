@@ -107,6 +107,14 @@ impl Values {
                 "weir.shadow.of and weir.shards.as.brokers need a standalone broker".into(),
             );
         }
+        let principal = self.unprivileged_principal()?;
+        (!self.guard().ok()??.allows_if_no_acl).then(|| {
+            format!("it connects to its own controller as {principal}, which super.users lacks")
+        })
+    }
+
+    /// The node's principal at the controllers, if the settings show it and `super.users` lacks it.
+    pub(super) fn unprivileged_principal(&self) -> Option<String> {
         let name = self.controller_listener_name();
         let protocol = *self.protocols(true).ok()?.get(&name)?;
         let principal = match protocol {
@@ -118,9 +126,6 @@ impl Values {
                 (!security.uses_tokens()).then(|| security.principal())?
             }
         };
-        let guard = self.guard().ok()??;
-        (!guard.allows_if_no_acl && !guard.super_users.contains(&principal)).then(|| {
-            format!("it connects to its own controller as {principal}, which super.users lacks")
-        })
+        (!self.guard().ok()??.super_users.contains(&principal)).then_some(principal)
     }
 }

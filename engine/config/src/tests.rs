@@ -37,6 +37,17 @@ fn assert_warns(text: &str, expected: &str) {
 }
 
 #[test]
+fn voter_warns_unless_it_is_a_super_user() {
+    let voter = format!(
+        "{COMBINED}controller.quorum.voters=1@a:1,2@b:1,3@c:1\n\
+         authorizer.class.name=StandardAuthorizer\nallow.everyone.if.no.acl.found=true\n"
+    );
+    assert_warns(&format!("{voter}super.users=User:admin"), "as User:ANONYMOUS");
+    let warnings = read(&format!("{voter}super.users=User:ANONYMOUS")).unwrap().warnings;
+    assert!(!warnings.concat().contains("super.users"), "{warnings:?}");
+}
+
+#[test]
 fn dynamic_plain_entry_warns_if_it_has_other_credentials_than_the_broker() {
     let name = "listener.name.plaintext.plain.sasl.jaas.config";
     let entry = |own: &str| format!("{PLAIN} {own} user_node=\"old\" user_next=\"new\";");
