@@ -192,7 +192,7 @@ impl Summary {
     fn hot_partition(&self) -> Option<String> {
         let (name, lag) = self.most_lag.as_ref()?;
         let share = *lag as f64 / self.lag.at_least? as f64;
-        (self.partitions >= 3 && share >= HOT_SHARE)
+        (self.partitions >= 3 && self.lag.unavailable == 0 && share >= HOT_SHARE)
             .then(|| format!("{name} has {:.0}% of the lag", (share * 100.0).floor()))
     }
 
@@ -267,6 +267,10 @@ mod tests {
         assert_eq!(rebalancing, ", the group is rebalancing");
         let hot = cause(|s| s.most_lag = Some(("orders-3".to_owned(), 359_999)));
         assert_eq!(hot, ", orders-3 has 99% of the lag");
+        let partly_known = cause(|s| {
+            (s.most_lag, s.lag.unavailable) = (Some(("orders-3".to_owned(), 359_999)), 1);
+        });
+        assert_eq!(partly_known, ", 1 of 12 partitions is unavailable");
         // The offsets advance, so the consumers assign their partitions themselves.
         assert_eq!(cause(|s| (s.members, s.unassigned) = (Some(0), 12)), "");
     }

@@ -96,16 +96,9 @@ impl GroupPage {
             let history = histories.entry(id).or_default();
             let of_leader = replica(&id).filter(|here| here.is_leader).map(|here| &here.start);
             history.log_start = of_leader.or(starts.get(&id)).copied().or(history.log_start);
-            let is_current = |end: &i64| history.end().is_none_or(|last| *end > last);
-            let end = match replica(&id) {
-                Some(here) if here.is_leader => Some(here.high_watermark),
-                here => {
-                    let of_follower = here.map(|here| here.high_watermark).filter(is_current);
-                    found.get(&id).copied().or(of_follower)
-                }
-            };
-            history.is_current = end.is_some();
-            end.into_iter().for_each(|end| history.on_high_watermark(end, now_ms));
+            let local = replica(&id).map(|here| here.high_watermark);
+            let end = if of_leader.is_some() { local } else { found.get(&id).copied() };
+            history.on_scrape(end, local, now_ms);
         }
     }
 

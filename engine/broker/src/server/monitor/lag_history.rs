@@ -43,7 +43,16 @@ impl History {
         self.points.last().map(|point| point.offset)
     }
 
-    pub(super) fn on_high_watermark(&mut self, offset: i64, now_ms: i64) {
+    /// Records the leader's high watermark, or else that of a local follower. A follower's value is
+    /// current only if it has advanced since an earlier scrape.
+    pub(super) fn on_scrape(&mut self, of_leader: Option<i64>, local: Option<i64>, now_ms: i64) {
+        let last = self.end();
+        let end = of_leader.or(local.filter(|end| Some(*end) > last));
+        self.is_current = of_leader.is_some() || end.is_some() && last.is_some();
+        end.into_iter().for_each(|end| self.on_high_watermark(end, now_ms));
+    }
+
+    fn on_high_watermark(&mut self, offset: i64, now_ms: i64) {
         // An unclean leader election can lower the high watermark; drop the samples above it.
         self.points.retain(|point| point.offset <= offset);
         match self.points.last_mut().filter(|last| last.offset == offset) {
@@ -130,6 +139,22 @@ mod tests {
             assert!((now_ms - estimate.at_ms - age_ms).abs() <= 10, "{age_ms}: {estimate:?}");
         }
         assert_eq!(history.estimate(now_ms / 10, now_ms), None);
+    }
+
+    #[test]
+    fn high_watermark_of_a_follower_is_current_only_while_it_advances() {
+        let mut history = History::default();
+        for (of_leader, local, end, is_current) in [
+            (None, Some(5), 5, false),
+            (None, Some(5), 5, false),
+            (None, Some(6), 6, true),
+            (Some(9), Some(6), 9, true),
+            (None, Some(7), 9, false),
+            (None, None, 9, false),
+        ] {
+            history.on_scrape(of_leader, local, 0);
+            assert_eq!((history.end(), history.is_current), (Some(end), is_current));
+        }
     }
 
     #[test]
