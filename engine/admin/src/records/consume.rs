@@ -43,6 +43,8 @@ struct Consumer {
     registry: Option<Rc<Registry>>,
     /// The deserialization failures that have had their warning.
     warned: BTreeSet<String>,
+    /// Whether JSON output still has to warn of a record without a timestamp.
+    checks_timestamps: bool,
     /// The number of records that `--count` still allows.
     remaining: u64,
     /// The printed offset that a partition reaches when the printer finishes.
@@ -112,11 +114,13 @@ impl Consumer {
             let brokers = brokers_for(&mut cluster, topic, false).await?;
             sources.push(Source::open(topic, Rc::clone(&flags), &brokers, settings).await?);
         }
+        let layout = Layout::new(&flags, std::io::stdout().is_terminal());
         Ok(Self {
             sources,
             member: flags.group.as_ref().map(|id| GroupMember::new(cluster, id, &flags.topics)),
             printer: Printer::new()?,
-            layout: Layout::new(&flags, std::io::stdout().is_terminal()),
+            checks_timestamps: layout.is_json(),
+            layout,
             registry: registry.map(Rc::new),
             warned: BTreeSet::new(),
             remaining: flags.count.unwrap_or(u64::MAX),
@@ -194,6 +198,13 @@ impl Consumer {
         for (at, record) in records.iter().enumerate() {
             let decoded = ahead.next(&decoder, records[at..].iter()).await;
             self.warn_of_failures((topic, partition), record, &decoded);
+            if record.timestamp_ms < 0 && std::mem::take(&mut self.checks_timestamps) {
+                warn(&format!(
+                    "the record at offset {} of {topic}-{partition} has no timestamp, or one before \
+                     1970; a restore gives all such records the current time",
+                    record.offset
+                ));
+            }
             self.layout.put_record(&mut out, (topic, partition), record, &decoded);
             self.remaining -= 1;
             let after = record.offset.saturating_add(1);

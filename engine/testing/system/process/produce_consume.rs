@@ -152,6 +152,21 @@ fn produce_warns_of_each_topic_setting_that_affects_restored_records() {
 }
 
 #[test]
+fn json_dump_warns_once_of_records_without_a_timestamp() {
+    let broker = start_broker(&[]);
+    text(&broker.address, "topic create t -p 1 -c retention.ms=-1", "");
+    let mut batch = crate::common::batch(2, 1).to_vec();
+    // These are the batch's first and greatest timestamps, and then its CRC.
+    batch[27..43].fill(0xff);
+    let crc = model::crc32c::checksum(&batch[21..]);
+    batch[17..21].copy_from_slice(&crc.to_be_bytes());
+    assert_eq!(broker.client().produce("t", -1, &batch).unwrap().0, 0);
+    let warned = warnings(&broker.address, "consume t --format json", "");
+    assert_eq!(warned.matches("has no timestamp").count(), 1, "{warned}");
+    assert_eq!(warnings(&broker.address, "consume t", ""), "");
+}
+
+#[test]
 fn consume_reads_several_topics_up_to_an_end_in_a_given_layout() {
     let broker = start_broker(&NO_REBALANCE_DELAY);
     let at = &broker.address;
