@@ -1,5 +1,6 @@
 //! The `weir config` command, and helpers with which other commands read and alter configs.
 
+use super::address_limits;
 use super::config_effect::SettingNames;
 use super::confirm::Confirmation;
 use super::failures::{format_error, join_failures};
@@ -134,7 +135,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
                 units::setting_value(name, value).map(|value| set(name, &value))
             };
             let changes: Vec<_> = settings.iter().map(change).collect::<Result<_, _>>()?;
-            confirm_listener_change(cluster, kind, &name, &changes, dry_run, confirmation).await?;
+            confirm_separation(cluster, kind, &name, &changes, dry_run, confirmation).await?;
             alter_and_print(cluster, kind, &name, changes, dry_run.dry_run).await
         }
         Verb::Unset { kind, mut name, mut settings, dry_run, confirmation } => {
@@ -142,7 +143,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
                 settings.insert(0, std::mem::take(&mut name));
             }
             let changes: Vec<_> = settings.iter().map(|name| unset(name)).collect();
-            confirm_listener_change(cluster, kind, &name, &changes, dry_run, confirmation).await?;
+            confirm_separation(cluster, kind, &name, &changes, dry_run, confirmation).await?;
             alter_and_print(cluster, kind, &name, changes, dry_run.dry_run).await
         }
     }
@@ -168,9 +169,8 @@ pub(crate) fn unset(name: &str) -> IncrementalConfig {
     IncrementalConfig { name: name.to_owned(), config_operation: DELETE, value: None }
 }
 
-/// Warns of a change after which a broker and the others would reject each other. Weir reports that
-/// in the message of a successful validation.
-async fn confirm_listener_change(
+/// Warns of a change after which a broker and the others would reject each other.
+async fn confirm_separation(
     cluster: &mut Cluster,
     kind: Kind,
     name: &str,
@@ -178,17 +178,23 @@ async fn confirm_listener_change(
     dry_run: DryRun,
     confirmation: Confirmation,
 ) -> Result<(), String> {
-    let is_of_listener = changes.iter().any(|change| change.name.starts_with("listener.name."));
-    let Some(address) = broker_address(cluster, kind, name).filter(|_| is_of_listener) else {
-        return Ok(());
-    };
-    let (resource_type, resource_name, configs) = (kind.code(), name.to_owned(), changes.to_vec());
-    let resources = vec![IncrementalConfigsResource { resource_type, resource_name, configs }];
-    let request = IncrementalAlterConfigsRequest { resources, validate_only: true };
-    let response: IncrementalAlterConfigsResponse = cluster.request_at(&address, &request).await?;
-    let accepted = response.responses.into_iter().find(|one| one.error_code == 0);
-    let risk = accepted.and_then(|one| one.error_message).filter(|message| !message.is_empty());
-    Confirmation { yes: confirmation.yes || dry_run.dry_run }.ask(risk.as_slice(), false)
+    let mut risks = Vec::new();
+    if matches!(kind, Kind::Broker | Kind::Cluster)
+        && changes.iter().any(address_limits::is_changed_by)
+    {
+        let id = if name.is_empty() { any_broker(cluster).await? } else { name.to_owned() };
+        let before = entries(cluster, Kind::Broker, &id, false).await.unwrap_or_default();
+        risks.extend(address_limits::risk(cluster.nodes(), &before, changes));
+    }
+    if changes.iter().any(|change| change.name.starts_with("listener.name."))
+        && broker_address(cluster, kind, name).is_some()
+    {
+        // Weir reports the risk in the message of a successful validation.
+        let response = send_changes(cluster, kind, name, changes.to_vec(), true).await?;
+        let accepted = response.responses.into_iter().find(|one| one.error_code == 0);
+        risks.extend(accepted.and_then(|one| one.error_message).filter(|text| !text.is_empty()));
+    }
+    Confirmation { yes: confirmation.yes || dry_run.dry_run }.ask(&risks, false)
 }
 
 async fn alter_and_print(
@@ -201,6 +207,9 @@ async fn alter_and_print(
     let names = setting_names(cluster, kind, name).await;
     // The cluster decides whether the request is valid and authorized, even if it changes nothing.
     alter(cluster, kind, name, changes.clone(), dry_run).await?;
+    if kind == Kind::Group && name.contains('*') {
+        warn(&format!("{name}: * is not a wildcard, so this concerns only a group with that id"));
+    }
     let mut is_changed = false;
     for change in &changes {
         let is_unset = change.config_operation == DELETE;
@@ -238,14 +247,24 @@ async fn setting_names(
     let mut defined = own.clone();
     if own_source == SOURCE_DYNAMIC_DEFAULT {
         // The defaults of all brokers list only what is set, so one broker supplies the names.
-        let address = cluster.any_address().await?;
-        let nodes = cluster.nodes();
-        let node = nodes.iter().find(|node| node.address == address).or(nodes.first());
-        let id = node.map(|node| node.id.to_string()).unwrap_or_default();
+        let id = any_broker(cluster).await?;
         defined = entries(cluster, Kind::Broker, &id, true).await.unwrap_or_default();
     }
     defined.retain(|entry| entry.config_type != TYPE_UNKNOWN || !is_dynamic(entry));
-    Ok(SettingNames::new(&own, own_source, &defined))
+    let mut names = SettingNames::new(&own, own_source, &defined);
+    if own_source == SOURCE_DYNAMIC_DEFAULT {
+        defined.retain(|entry| entry.config_source == SOURCE_DYNAMIC_BROKER);
+        names.overridden = defined.into_iter().map(|entry| entry.name).collect();
+    }
+    Ok(names)
+}
+
+/// The id of a broker that responds.
+async fn any_broker(cluster: &mut Cluster) -> Result<String, String> {
+    let address = cluster.any_address().await?;
+    let nodes = cluster.nodes();
+    let node = nodes.iter().find(|node| node.address == address).or(nodes.first());
+    Ok(node.map(|node| node.id.to_string()).unwrap_or_default())
 }
 
 /// The name of a resource in messages. The resource with the defaults of all brokers has none.
@@ -419,18 +438,34 @@ pub(crate) async fn alter(
     configs: Vec<IncrementalConfig>,
     dry_run: bool,
 ) -> Result<(), String> {
-    let address = broker_address(cluster, kind, name);
+    all_altered(&send_changes(cluster, kind, name, configs, dry_run).await?)
+}
+
+async fn send_changes(
+    cluster: &mut Cluster,
+    kind: Kind,
+    name: &str,
+    configs: Vec<IncrementalConfig>,
+    validate_only: bool,
+) -> Result<IncrementalAlterConfigsResponse, String> {
+    let only_deletes = configs.iter().all(|change| change.config_operation == DELETE);
     let resource = IncrementalConfigsResource {
         resource_type: kind.code(),
         resource_name: name.to_owned(),
         configs,
     };
-    let request =
-        IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: dry_run };
-    all_altered(&match address {
-        Some(address) => cluster.request_at(&address, &request).await?,
-        None => cluster.request_controller(&request).await?,
-    })
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only };
+    let Some(address) = broker_address(cluster, kind, name) else {
+        return Ok(cluster.request_controller(&request).await?);
+    };
+    match cluster.request_at(&address, &request).await {
+        // The setting may be why the broker is unreachable. In Weir, any broker can delete it.
+        Err(why) if only_deletes => match cluster.request_forwarded(&request).await {
+            Ok(response) if all_altered(&response).is_ok() => Ok(response),
+            _ => Err(why.into()),
+        },
+        response => Ok(response?),
+    }
 }
 
 /// The maximum number of topics per IncrementalAlterConfigs request. With two maximum-length values

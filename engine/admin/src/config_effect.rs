@@ -21,6 +21,8 @@ pub(super) struct SettingNames {
     known: Vec<String>,
     /// The settings that the broker accepts only for compatibility with Kafka.
     ignored: Vec<String>,
+    /// The cluster-wide defaults that the described broker overrides.
+    pub(super) overridden: Vec<String>,
     /// The names of the broker's listeners in lower case. It is empty if they are unknown.
     listeners: Vec<String>,
 }
@@ -45,7 +47,8 @@ impl SettingNames {
         let listeners = listeners.split_terminator(',').map(|listener| {
             listener.split_once("://").map_or("plaintext", |(name, _)| name.trim()).to_lowercase()
         });
-        Self { own: own.map(name).collect(), known, ignored, listeners: listeners.collect() }
+        let (own, listeners) = (own.map(name).collect(), listeners.collect());
+        Self { own, known, ignored, overridden: Vec::new(), listeners }
     }
 
     fn is_unknown(&self, name: &str) -> bool {
@@ -86,6 +89,12 @@ impl SettingNames {
         if self.ignored.iter().any(|ignored| ignored == name) {
             return Some(format!(
                 "{name} has no effect; `weir config describe --all --documentation` says why"
+            ));
+        }
+        if self.overridden.iter().any(|overridden| overridden == name) {
+            return Some(format!(
+                "at least one broker overrides {name} and keeps its own value; see `weir config \
+                 describe broker ID`"
             ));
         }
         if let Some(rest) = name.to_lowercase().strip_prefix("listener.name.")

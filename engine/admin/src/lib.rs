@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod acl;
+mod address_limits;
 mod backoff;
 mod bootstrap;
 mod cluster;

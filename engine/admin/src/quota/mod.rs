@@ -121,6 +121,9 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
         Verb::Set { entity, quotas, dry_run: DryRun { dry_run } } => {
             let mut entity = entity.entity();
             warn_of_prefix(&entity);
+            if entity.names().contains('*') {
+                warn("* is not a wildcard in a quota; use --default-user or --default-client-id");
+            }
             if entity.ip_name().is_some() {
                 // Another spelling of the address would create a second entity.
                 let mut stored = describe(cluster).await?.into_iter().map(|quota| quota.entity);

@@ -182,6 +182,7 @@ fn config_set_cluster_changes_the_default_settings_of_all_brokers() {
             "no listener plaintxt",
         ),
         ("set cluster listener.name.x.max.connection.creation.rate=9", "changed", "no listener x"),
+        ("set group bill* consumer.session.timeout.ms=50000", "changed", "is not a wildcard"),
     ] {
         let printed = run(0, arguments);
         assert!(printed.contains(&format!(": {outcome}\n")), "{arguments}: {printed}");
@@ -195,5 +196,31 @@ fn config_set_cluster_changes_the_default_settings_of_all_brokers() {
     assert!(run(1, "describe cluster 1").contains("takes no name"));
     for incomplete in ["describe topic", "set topic orders", "unset broker 1", "set cluster"] {
         run(2, incomplete);
+    }
+}
+
+#[test]
+fn changes_that_lock_out_or_miss_their_target_warn() {
+    let (home, broker) = (home(), start_broker(&[]));
+    let (limit, listed) = ("max.connections.per.ip", "max.connections.per.ip.overrides");
+    for (arguments, warning) in [
+        (&*format!("config set cluster {limit}=0 {listed}=192.0.2.1:5 --dry-run"), "brokers 1 "),
+        (&format!("config set broker 1 {listed}=127.0.0.1:0 --dry-run"), "brokers 1 "),
+        (&format!("config set cluster {limit}=50 {listed}=192.0.2.1:0"), ""),
+        (&format!("config set cluster {limit}=0 {listed}=127.0.0.1:50"), "every address"),
+        (&format!("config set broker 1 {listed}=192.0.2.1:5 --dry-run"), "brokers 1 "),
+        (&format!("config unset cluster {limit} {listed}"), ""),
+        ("config set broker 1 log.retention.ms=1h", ""),
+        ("config set cluster log.retention.ms=2h", "overrides log.retention.ms"),
+        ("quota set --user * producer_byte_rate=1000", "is not a wildcard"),
+        ("quota set --user a --client-id app-* producer_byte_rate=1000", "is not a wildcard"),
+        ("quota set --user a --client-id app producer_byte_rate=1000", ""),
+    ] {
+        let printed = exits(0, &mut weir(&home, &format!("{arguments} -b {}", broker.address)));
+        let is_silent = !printed.contains("warning");
+        assert!(
+            printed.contains(warning) && is_silent == warning.is_empty(),
+            "{arguments}: {printed}"
+        );
     }
 }

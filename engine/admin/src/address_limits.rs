@@ -1,0 +1,46 @@
+//! Finds the changes of the connection limits per address that lock brokers or operators out.
+
+use client::Node;
+use std::net::IpAddr;
+use wire::messages::{DescribeConfigsEntry, IncrementalConfig};
+
+const PER_IP: &str = "max.connections.per.ip";
+const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
+
+pub(crate) fn is_changed_by(change: &IncrementalConfig) -> bool {
+    [PER_IP, PER_IP_OVERRIDES].contains(&&*change.name)
+}
+
+/// The risk of applying `changes` to a broker with the settings `before`.
+pub(crate) fn risk(
+    nodes: &[Node],
+    before: &[DescribeConfigsEntry],
+    changes: &[IncrementalConfig],
+) -> Option<String> {
+    let after = |name: &str| match changes.iter().rfind(|change| change.name == name) {
+        Some(change) => change.value.as_deref(),
+        None => before.iter().find(|entry| entry.name == name)?.value.as_deref(),
+    };
+    let is_zero = |limit: &str| limit.trim().parse() == Ok(0_u32);
+    let split = |text: &str| {
+        let (host, number) = text.rsplit_once(':')?;
+        Some((host.trim().trim_matches(['[', ']']).parse::<IpAddr>().ok()?, is_zero(number)))
+    };
+    let overrides =
+        Vec::from_iter(after(PER_IP_OVERRIDES).unwrap_or("").split(',').filter_map(split));
+    let rejects_others = after(PER_IP).is_some_and(is_zero);
+    let rejected = nodes.iter().filter_map(|node| {
+        let (address, _) = split(&node.address)?;
+        let own = overrides.iter().rfind(|(listed, _)| *listed == address);
+        own.map_or(rejects_others, |(_, is_zero)| *is_zero).then(|| node.id.to_string())
+    });
+    let whom = match Vec::from_iter(rejected).join(",") {
+        ids if !ids.is_empty() => format!("the addresses of brokers {ids}"),
+        _ if rejects_others => format!("every address that {PER_IP_OVERRIDES} does not list"),
+        _ => return None,
+    };
+    Some(format!(
+        "new connections from {whom} would be closed; the limit outlasts a restart and can be \
+         undone only from an allowed address, so allow your own address and those of all nodes"
+    ))
+}
