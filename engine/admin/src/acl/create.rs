@@ -12,6 +12,7 @@ use clap::Args;
 use client::Cluster;
 use model::TopicName;
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use wire::messages::{AclCreation, CreateAclsRequest, CreateAclsResponse};
 
 /// The ACLs of one principal for each combination of an operation and a resource.
@@ -69,11 +70,27 @@ fn impossible(rule: &Rule, acls: &[Acl]) -> BTreeSet<String> {
 
 /// The reasons why some of the ACLs probably do not match what the operator means.
 fn doubtful(rule: &Rule, acls: &[Acl]) -> BTreeSet<String> {
-    let (mut reasons, user) = (BTreeSet::new(), rule.principal.trim_start_matches("User:"));
+    let mut reasons = BTreeSet::new();
+    let user = rule.principal.strip_prefix("User:").unwrap_or(&rule.principal);
     if user != ANY && (user.ends_with('*') && !user.contains('=') || user.trim() != user) {
         reasons.insert(format!(
             "the ACL matches only a user whose name is exactly {user:?}; only User:* is a wildcard"
         ));
+    }
+    if user.contains("User:") {
+        reasons.insert(format!(
+            "the ACL matches only a user whose name is exactly {user:?}; an ACL has one principal"
+        ));
+    }
+    let has_space = |(before, after): (&str, &str)| {
+        !before.ends_with('\\') && after.starts_with(char::is_whitespace) && after.contains('=')
+    };
+    if user.split(',').zip(user.split(',').skip(1)).any(has_space) {
+        reasons.insert("the principal of a certificate has no space after a comma".to_owned());
+    }
+    if rule.host.parse().is_ok_and(|host: IpAddr| host.is_unspecified()) {
+        reasons
+            .insert(format!("no client connects from {}; for all hosts, omit --host", rule.host));
     }
     for acl in acls {
         let resources = names::resources(acl);
@@ -120,7 +137,9 @@ pub(super) async fn run(cluster: &mut Cluster, rule: &Rule, allows: bool) -> Res
         && let Ok(known) = selection::describe_all(cluster).await
     {
         let (before, after) = (access::indexed(&known), access::indexed(known.iter().chain(&acls)));
-        rule.confirmation.ask(&node_access::of_acls(cluster, &before, &after).await, false)?;
+        let denying = acls.iter().filter(|acl| !acl.allows);
+        let risks = node_access::of_acls(cluster, (&before, &after), denying).await;
+        rule.confirmation.ask(&risks, false)?;
     }
     let creation = |acl: &Acl| AclCreation {
         resource_type: acl.kind.number(),

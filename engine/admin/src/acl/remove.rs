@@ -87,7 +87,8 @@ async fn risks(
         }
     }
     if matched.iter().any(|acl| acl.kind == Kind::Cluster) {
-        risks.extend(node_access::of_acls(cluster, &before, &after).await);
+        let allowing = matched.iter().filter(|acl| acl.allows);
+        risks.extend(node_access::of_acls(cluster, (&before, &after), allowing).await);
     }
     risks
 }

@@ -23,7 +23,7 @@ pub(super) const CURRENT_WITHIN_MS: i64 = 5_000;
 
 /// Returns the cluster ID and the registered brokers, including fenced brokers if the cluster
 /// reports them.
-pub(super) async fn registered(
+pub(crate) async fn registered(
     cluster: &mut Cluster,
 ) -> Result<(String, Vec<DescribeClusterBroker>), String> {
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };

@@ -11,7 +11,7 @@ mod evidence;
 mod free_space;
 pub(crate) mod health;
 mod hidden_topics;
-mod known;
+pub(crate) mod known;
 mod node_connections;
 mod plan_dirs;
 mod plan_file;

@@ -163,6 +163,18 @@ async fn warn_of_interruptions(
     Ok(())
 }
 
+/// `unreachable` says why the node did not respond.
+fn print_caveats(node: i32, unreachable: Option<&String>, lacks_majority: bool) {
+    if let Some(why) = unreachable {
+        print_note(&format!("the TLS files of node {node} were not checked: {why}"));
+    }
+    if lacks_majority {
+        print_note(
+            "the quorum will have no majority during the restart, so cluster metadata cannot change",
+        );
+    }
+}
+
 fn show(reasons: &Reasons, format: Format) {
     let mut view = View::new(&["RESOURCE", "REASON"])
         .legacy_key("RESOURCE", "what")
@@ -219,12 +231,9 @@ pub(super) async fn check(
             [of_connections, faults, partitions_at_risk(node, &all), of_controllers].concat();
         if reasons.is_empty() {
             warn_of_interruptions(cluster, node, &all).await?;
-            if controllers.is_some_and(|quorum| is_required_for_majority(node, &quorum)) {
-                print_note(
-                    "the quorum will have no majority during the restart, so cluster metadata \
-                     cannot change",
-                );
-            }
+            let lacks_majority =
+                controllers.is_some_and(|all| is_required_for_majority(node, &all));
+            print_caveats(node, evidence.unreachable.get(&node), lacks_majority);
             match format {
                 Format::Table => print_line(&format!("node {node} may be restarted")),
                 Format::Json => show(&reasons, format),

@@ -205,6 +205,53 @@ fn change_that_separates_the_nodes_warns_and_fails_health_and_restart_check() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
+fn broker_that_does_not_respond_is_named_as_unchecked_and_its_settings_can_be_unset() {
+    let home = temporary();
+    let dir = home.path().display();
+    write_files(home.path());
+    let mut cluster = Cluster::new(1..=3, |_| small_broker(&[]));
+    secured(home.path(), &mut cluster);
+    cluster.start();
+    let servers = cluster.nodes[1].address.clone();
+    let run = |words: &str| {
+        let words = words.replace("DIR", &dir.to_string());
+        let (is_done, _, errors) =
+            weir(&format!("{words} -b {servers} --command-config {dir}/admin"));
+        assert!(is_done, "{words}: {errors}");
+        errors
+    };
+    run("acl allow User:replica ClusterAction --cluster");
+    // The operator's truststore rejects this certificate too.
+    let keystore = "listener.name.plaintext.ssl.keystore.location";
+    run(&format!("config set broker 1 {keystore}=DIR/foreign.pem"));
+    eventually("broker 1 is unreachable", || {
+        let words = format!("cluster health -b {servers} --command-config {dir}/admin");
+        weir(&words).1.contains("broker 1 (cannot reach")
+    });
+    for (change, is_unchecked) in [
+        ("user set alice --password-file DIR/old", false),
+        ("user set alice --password-file DIR/new", true),
+        ("user delete alice", true),
+        ("acl allow User:alice describe ClusterAction --cluster", false),
+        ("acl remove --principal User:alice --operation describe", false),
+        ("acl remove --principal User:alice", true),
+        ("acl deny User:alice all --cluster", true),
+    ] {
+        let errors = run(change);
+        assert_eq!(
+            errors.contains("brokers 1 did not respond"),
+            is_unchecked,
+            "{change}: {errors}"
+        );
+    }
+    run(&format!("config unset broker 1 {keystore}"));
+    eventually("broker 1 accepts the operator again", || {
+        weir(&format!("config describe broker 1 -b {servers} --command-config {dir}/admin")).0
+    });
+}
+
+#[test]
 fn acl_commands_select_what_was_meant_and_report_changes_without_effect() {
     let broker = start_broker(&[
         "--authorizer.class.name=StandardAuthorizer",
@@ -225,6 +272,10 @@ fn acl_commands_select_what_was_meant_and_report_changes_without_effect() {
         ("allow User:other read --topic hr-*", true, "allows nothing", 1),
         ("deny User:other read --group hr-*", true, "contain the *", 1),
         ("deny User:svc-* read --topic pay", true, "only User:* is a wildcard", 1),
+        ("deny User:a,User:b read --topic pay", true, "one principal", 1),
+        ("deny User:CN=a,\u{a0}OU=b read --topic pay", true, "no space after a comma", 1),
+        ("deny User:CN=a,OU=b read --topic pay", true, "", 1),
+        ("deny User:b read --topic pay --host 0.0.0.0", true, "omit --host", 1),
         ("deny User:ANONYMOUS read --topic pay", true, "super.users", 1),
         (&format!("{app} --topic pay --dry-run"), true, "widens access", 0),
         (&format!("{app} --topic pay --operation write"), true, "", -1),
