@@ -3,7 +3,7 @@
 use crate::settings::INT_MAX;
 use crate::values::Values;
 use metadata::broker_settings::PER_IP_OVERRIDES;
-use metadata::topic_settings::address_limits;
+use model::address_limits::address_limits;
 use runtime::names;
 use std::collections::BTreeMap;
 use std::net::IpAddr;

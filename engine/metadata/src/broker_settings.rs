@@ -5,6 +5,7 @@
 use crate::kafka_settings::{Class, KAFKA_SETTINGS};
 use crate::log_level::LOG_LEVEL;
 use crate::topic_settings::{Kind, TOPIC_SETTINGS, TopicSetting};
+pub use model::address_limits::{PER_IP, PER_IP_OVERRIDES};
 use model::limits::{SETTING_BYTES_MAX, STRING_BYTES_MAX};
 use std::sync::LazyLock;
 
@@ -18,10 +19,6 @@ pub const REMOTE_FETCH_RATE: &str = "remote.log.manager.fetch.max.bytes.per.seco
 pub const CONNECTIONS_MAX: &str = "max.connections";
 /// The time for which the broker gathers batches for a caught-up consumer.
 pub const FETCH_LINGER: &str = "weir.fetch.linger.ms";
-/// The limit on connections from one address.
-pub const PER_IP: &str = "max.connections.per.ip";
-/// The addresses that have their own limit.
-pub const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
 /// The number of replica fetchers for each leader and active shard.
 pub const REPLICA_FETCHERS: &str = "num.replica.fetchers";
 /// The interval at which the log cleaner looks for logs to compact.

@@ -4,6 +4,7 @@
 use crate::duration::duration_ms;
 use crate::log_level;
 use model::TopicName;
+use model::address_limits::address_limits;
 use model::limits::{SEGMENT_BYTES_MIN, SETTING_BYTES_MAX, STRING_BYTES_MAX};
 
 /// The declaration of a topic setting.
@@ -144,19 +145,6 @@ fn alternatives(words: &[&str]) -> String {
         [others @ .., last] if !others.is_empty() => format!("{} or {last}", others.join(", ")),
         _ => words.concat(),
     }
-}
-
-/// Parses the value of `max.connections.per.ip.overrides`.
-///
-/// # Errors
-/// An element is not `HOST:COUNT`.
-pub fn address_limits(list: &str) -> Result<Vec<(&str, usize)>, String> {
-    let limits = list.split(',').filter(|element| !element.trim().is_empty()).map(|element| {
-        let (host, count) = element.rsplit_once(':')?;
-        Some((host.trim().trim_matches(['[', ']']), count.trim().parse().ok()?))
-    });
-    let expected = || "expected a list such as 10.0.0.1:100,10.0.0.2:0".to_owned();
-    limits.collect::<Option<_>>().ok_or_else(expected)
 }
 
 /// The elements of a list in their order. As in Kafka, a repeated element counts once.

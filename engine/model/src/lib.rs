@@ -3,6 +3,7 @@
 //! In: bytes and integers. Out: typed values. Never: I/O, time, request schemas.
 #![forbid(unsafe_code)]
 
+pub mod address_limits;
 mod batch_error;
 pub mod batch_filter;
 pub mod batch_rewrite;

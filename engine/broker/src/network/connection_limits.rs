@@ -6,7 +6,7 @@
 use config::Config;
 use metadata::broker_settings::{CONNECTION_RATE, LISTENER_PREFIX, PER_IP, PER_IP_OVERRIDES};
 use metadata::image::MetadataImage;
-use metadata::topic_settings::address_limits;
+use model::address_limits::address_limits;
 use runtime::clock::Nanos;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
