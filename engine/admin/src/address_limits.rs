@@ -1,11 +1,9 @@
 //! Finds the changes of the connection limits per address that lock brokers or operators out.
 
 use client::Node;
-use std::net::IpAddr;
+use model::address_limits::{PER_IP, PER_IP_OVERRIDES, address_limits};
+use std::net::SocketAddr;
 use wire::messages::{DescribeConfigsEntry, IncrementalConfig};
-
-const PER_IP: &str = "max.connections.per.ip";
-const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
 
 pub(crate) fn is_changed_by(change: &IncrementalConfig) -> bool {
     [PER_IP, PER_IP_OVERRIDES].contains(&&*change.name)
@@ -21,18 +19,13 @@ pub(crate) fn risk(
         Some(change) => change.value.as_deref(),
         None => before.iter().find(|entry| entry.name == name)?.value.as_deref(),
     };
-    let is_zero = |limit: &str| limit.trim().parse() == Ok(0_u32);
-    let split = |text: &str| {
-        let (host, number) = text.rsplit_once(':')?;
-        Some((host.trim().trim_matches(['[', ']']).parse::<IpAddr>().ok()?, is_zero(number)))
-    };
-    let overrides =
-        Vec::from_iter(after(PER_IP_OVERRIDES).unwrap_or("").split(',').filter_map(split));
-    let rejects_others = after(PER_IP).is_some_and(is_zero);
+    // The broker rejects an invalid list.
+    let overrides = address_limits(after(PER_IP_OVERRIDES).unwrap_or("")).ok()?;
+    let rejects_others = after(PER_IP).is_some_and(|limit| limit.trim().parse() == Ok(0_u32));
     let rejected = nodes.iter().filter_map(|node| {
-        let (address, _) = split(&node.address)?;
-        let own = overrides.iter().rfind(|(listed, _)| *listed == address);
-        own.map_or(rejects_others, |(_, is_zero)| *is_zero).then(|| node.id.to_string())
+        let address = node.address.parse::<SocketAddr>().ok()?.ip();
+        let own = overrides.iter().rfind(|(host, _)| host.parse() == Ok(address));
+        own.map_or(rejects_others, |(_, limit)| *limit == 0).then(|| node.id.to_string())
     });
     let whom = match Vec::from_iter(rejected).join(",") {
         ids if !ids.is_empty() => format!("the addresses of brokers {ids}"),
