@@ -221,8 +221,8 @@ impl Config {
             && let Some(principal) = values.unprivileged_principal()
         {
             values.warn(format!(
-                "The controllers cannot elect a leader as {principal}, whatever the ACLs allow; add \
-                 it to super.users on every node."
+                "This controller connects to the others as {principal}, and no ACL can authorize a \
+                 vote; add it to super.users on every node."
             ));
         }
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 pub const MISSING_REMEDY: &str =
     "mount the missing directory, restore it from a backup, or delete the topic";
 /// The operator's remedy for a partition that has records in several log directories.
-pub const DUPLICATE_REMEDY: &str = "move all but one of them away";
+pub const DUPLICATE_REMEDY: &str = "move all but one copy of the partition out of log.dirs";
 
 const EPERM: i32 = 1;
 const ENOENT: i32 = 2;

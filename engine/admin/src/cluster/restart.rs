@@ -166,7 +166,7 @@ async fn warn_of_interruptions(
 /// `unreachable` says why the node did not respond.
 fn print_caveats(node: i32, unreachable: Option<&String>, lacks_majority: bool) {
     if let Some(why) = unreachable {
-        print_note(&format!("the TLS files of node {node} were not checked: {why}"));
+        print_note(&format!("node {node} did not respond, so it could not check itself: {why}"));
     }
     if lacks_majority {
         print_note(

@@ -121,7 +121,8 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
         Verb::Set { entity, quotas, dry_run: DryRun { dry_run } } => {
             let mut entity = entity.entity();
             warn_of_prefix(&entity);
-            if entity.names().contains('*') {
+            // The distinguished name of a wildcard certificate contains a * of its own.
+            if entity.names().contains('*') && !entity.names().contains("=*.") {
                 warn("* is not a wildcard in a quota; use --default-user or --default-client-id");
             }
             if entity.ip_name().is_some() {

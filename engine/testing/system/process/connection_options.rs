@@ -214,6 +214,7 @@ fn changes_that_lock_out_or_miss_their_target_warn() {
         ("config set cluster log.retention.ms=2h", "overrides log.retention.ms"),
         ("quota set --user * producer_byte_rate=1000", "is not a wildcard"),
         ("quota set --user a --client-id app-* producer_byte_rate=1000", "is not a wildcard"),
+        ("quota set --user CN=*.example.com producer_byte_rate=1000", ""),
         ("quota set --user a --client-id app producer_byte_rate=1000", ""),
     ] {
         let printed = exits(0, &mut weir(&home, &format!("{arguments} -b {}", broker.address)));

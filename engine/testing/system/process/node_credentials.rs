@@ -245,10 +245,22 @@ fn broker_that_does_not_respond_is_named_as_unchecked_and_its_settings_can_be_un
             "{change}: {errors}"
         );
     }
+    let until = |words: &str, is_success: bool, text: &str| {
+        eventually(words, || {
+            let (is_done, table, errors) =
+                weir(&format!("{words} -b {servers} --command-config {dir}/admin"));
+            let printed = table + &errors;
+            (is_done == is_success && printed.contains(text)).then_some(()).ok_or(printed)
+        });
+    };
+    until("cluster restart-check 1", false, "a new connection fails");
     run(&format!("config unset broker 1 {keystore}"));
-    eventually("broker 1 accepts the operator again", || {
-        weir(&format!("config describe broker 1 -b {servers} --command-config {dir}/admin")).0
-    });
+    until("config describe broker 1", true, "");
+    let limits = "max.connections.per.ip.overrides";
+    run(&format!("config set broker 1 {limits}=127.0.0.1:0"));
+    until("cluster restart-check 1", true, "node 1 did not respond");
+    run(&format!("config unset broker 1 {limits}"));
+    until("config describe broker 1", true, "");
 }
 
 #[test]
