@@ -18,7 +18,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("engine/runtime", &[]),
     ("engine/wire", &["model"]),
     ("engine/properties", &[]),
-    ("engine/balancer", &[]),
+    ("engine/tools/balancer", &[]),
     ("engine/auth", &[]),
     ("engine/transport", &["model", "runtime", "wire", "auth", "properties"]),
     ("engine/http", &["runtime", "transport", "properties"]),
@@ -126,7 +126,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "engine/admin",
+        "engine/tools/admin",
         &[
             "auth",
             "balancer",
@@ -139,7 +139,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "wire",
         ],
     ),
-    ("engine/deserializer", &["http", "model", "runtime"]),
+    ("engine/tools/deserializer", &["http", "model", "runtime"]),
     ("loadgen", &["model", "runtime", "wire", "client", "http", "weir", "properties", "config"]),
     (
         "benches",
