@@ -3,13 +3,10 @@
 use crate::bench::comparison::suites::{Extent, Suite};
 use crate::bench::comparison::{self, tables};
 use crate::bench::spread::Spread;
-use crate::bench::{
-    backends, disks, failover, generator, produce_latency, quotas, restart, scale, sink, tiered,
-};
+use crate::bench::{backends, disks, failover, generator, produce_latency, restart, scale, tiered};
 use crate::support::steps::{self, Done};
-use std::path::PathBuf;
 
-pub(crate) const NAMES: [&str; 19] = [
+pub(crate) const NAMES: [&str; 17] = [
     "kafka",
     "rates",
     "synchronous",
@@ -20,14 +17,12 @@ pub(crate) const NAMES: [&str; 19] = [
     "reads",
     "failover",
     "restart",
-    "quotas",
     "tiered",
     "bucket",
     "bucket-topics",
     "backends",
     "limits",
     "wide",
-    "sink",
     "generator",
 ];
 
@@ -37,12 +32,9 @@ pub(crate) struct Options {
     /// In a comparison with Kafka or in disks, run only this load, such as tls or gp3 (repeatable)
     #[arg(long, value_name = "LOAD", requires = "scenario")]
     only: Vec<String>,
-    /// With a comparison, quotas or tiered, check the procedure at low rates; the figures mean nothing
+    /// With a comparison or tiered, check the procedure at low rates; the figures mean nothing
     #[arg(long, requires = "scenario")]
     trial: bool,
-    /// With sink, compare loadgen with this other build of it
-    #[arg(long, value_name = "PROGRAM", requires = "scenario")]
-    baseline: Option<PathBuf>,
     /// With disks, measure only Weir
     #[arg(long, requires = "scenario")]
     pub(crate) no_kafka: bool,
@@ -63,11 +55,8 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
     if suite.is_none() && scenario != "disks" && !options.only.is_empty() {
         return Err("--only applies only to the comparisons with Kafka and to disks".to_owned());
     }
-    if suite.is_none() && !["quotas", "tiered"].contains(&scenario) && options.trial {
-        return Err("--trial applies only to the comparisons, quotas and tiered".to_owned());
-    }
-    if scenario != "sink" && options.baseline.is_some() {
-        return Err("--baseline applies only to bench sink".to_owned());
+    if suite.is_none() && scenario != "tiered" && options.trial {
+        return Err("--trial applies only to the comparisons and to tiered".to_owned());
     }
     if scenario == "disks" {
         return disks::run(&options.only, !options.no_kafka, options.time_scale);
@@ -84,14 +73,12 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
         "reads" => read_paths(rounds),
         "failover" => failover::run(rounds),
         "restart" => restart::run(rounds),
-        "quotas" => quotas::run(rounds, options.trial),
         "tiered" => tiered::scenario::run(rounds, options.trial),
         "bucket" => tiered::replication::run(),
         "bucket-topics" => tiered::small_topics::run(),
         "backends" => backends::run(rounds),
         "limits" => scale::limits(),
         "wide" => scale::cluster(),
-        "sink" => sink::run(rounds, options.baseline.as_deref()),
         "generator" => generator::run(rounds),
         _ => Err(format!("there is no benchmark named {scenario}")),
     }

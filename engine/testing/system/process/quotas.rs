@@ -207,6 +207,8 @@ fn request_percentage_quota_throttles_any_api_for_at_most_one_quota_window() {
     let broker = start_broker(&["--weir.shards", "2", "--quota.window.size.seconds", "2"]);
     let mut admin = broker.client();
     admin.create("t", 1);
+    set(&mut admin, ("user", None), "request_percentage", Some(1e9));
+    assert!(!is_throttled(&mut admin, "test", 0), "a client within its quota is not throttled");
     set(&mut admin, ("user", None), "request_percentage", Some(1e-9));
     let ask = |key, version, encode: &dyn Fn(&mut Vec<u8>)| {
         let mut client = broker.client();

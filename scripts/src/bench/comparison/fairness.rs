@@ -107,7 +107,7 @@ pub(crate) fn is_sustained(scheduled: f64, acknowledged: f64, consumed: f64) -> 
 
 /// The order in which the two compared brokers (0 and 1) run in a round. It alternates, so that a
 /// drift in the machine's speed affects both.
-pub(crate) fn order(round: usize) -> [usize; 2] {
+pub(super) fn order(round: usize) -> [usize; 2] {
     [round % 2, 1 - round % 2]
 }
 

@@ -78,9 +78,8 @@ pub(crate) fn selftest(store: &Store) -> Done {
 
 /// Runs `cargo xtask bench NAME`, and stores its output. The page gets only its table.
 pub(crate) fn printed(store: &Store, name: &str, subject: &str) -> Done {
-    let has_trial = ["quotas", "tiered"].contains(&name);
     let rounds = store.rounds.to_string();
-    let trial = (store.is_trial && has_trial).then_some("--trial");
+    let trial = (store.is_trial && name == "tiered").then_some("--trial");
     let line: Vec<&str> = ["bench", name, "--rounds", &rounds].into_iter().chain(trial).collect();
     let xtask = std::env::current_exe().map_err(|error| error.to_string())?;
     let output = steps::output(&xtask.to_string_lossy(), &line)?;

@@ -17,13 +17,12 @@ const MEASURED: [(&str, fn(&Store) -> Done); 6] = [
     ("selftest", measurements::selftest),
 ];
 /// The published scenarios of `cargo xtask bench` that print a table, and the subject of each.
-const PRINTED: [(&str, &str); 6] = [
+const PRINTED: [(&str, &str); 5] = [
     ("latency", "The produce latency beside that of the disk alone."),
     ("reads", "The CPU time of each way to send a segment."),
     ("bucket", "Replication through the bucket beside direct replication."),
     ("bucket-topics", "Replication of many small topics through the bucket."),
     ("tiered", "The cost of uploads and of cold reads."),
-    ("quotas", "The cost of quotas, and their effect on another tenant."),
 ];
 
 type Scenario = (&'static str, Box<dyn Fn(&Store) -> Done>);
