@@ -1,28 +1,10 @@
 //! Summarizes the rounds of a measurement by their median and range, and formats figures.
 
+#[path = "../../../loadgen/src/report/site/standing.rs"]
+mod standing;
+
+pub(crate) use standing::{MEDIAN_MIN, Spread, Standing};
 use std::fmt;
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Spread {
-    pub(crate) median: f64,
-    pub(crate) min: f64,
-    pub(crate) max: f64,
-}
-
-impl Spread {
-    /// `values` must not be empty.
-    pub(crate) fn of(values: &[f64]) -> Self {
-        let mut sorted = values.to_vec();
-        sorted.sort_by(f64::total_cmp);
-        let last = sorted.len() - 1;
-        let median = (sorted[last / 2] + sorted[last.div_ceil(2)]) / 2.0;
-        Self { median, min: sorted[0], max: sorted[last] }
-    }
-
-    pub(crate) fn overlaps(self, other: Self) -> bool {
-        self.min <= other.max && other.min <= self.max
-    }
-}
 
 impl fmt::Display for Spread {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {

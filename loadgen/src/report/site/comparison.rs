@@ -4,20 +4,16 @@
 //! as the main metric, so a reader cannot see its advantages without its disadvantages.
 
 use super::readme;
+use super::standing::{Spread, Standing};
 use crate::numbers::{counted, thousands};
 use crate::report::charts::escape;
 use crate::report::html;
-use crate::statistics::median;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use std::fmt::Write as _;
 
 /// The metric whose charts are always visible.
 const MAIN_METRIC: &str = "Broker CPU";
-/// Two medians count as different only if the higher one exceeds the lower one by more than this
-/// factor and is at least `MEDIAN_MIN`. The tables of the manual use the same rule.
-const DIFFERENCE_MIN: f64 = 1.05;
-const MEDIAN_MIN: f64 = 0.005;
 
 #[derive(Default, Deserialize)]
 pub(super) struct Comparison {
@@ -65,50 +61,18 @@ fn if_well_formed<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(
     Ok(serde_json::from_value(Deserialize::deserialize(input)?).unwrap_or_default())
 }
 
-/// How the first of the two compared systems does against the second in one metric.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Standing {
-    Better,
-    Worse,
-    /// The ranges of the rounds overlap, or the medians are close.
-    Unclear,
-    NotComparable,
-}
-
-/// The minimum, median and maximum of one system's values over the measured rounds.
-#[derive(Clone, Copy)]
-struct Spread {
-    min: f64,
-    median: f64,
-    max: f64,
-    rounds: usize,
-}
-
 impl Row {
     fn spreads(&self) -> [Option<Spread>; 2] {
         self.values.each_ref().map(|rounds| {
             let values: Vec<f64> = rounds.iter().flatten().copied().collect();
-            let min = values.iter().copied().reduce(f64::min)?;
-            let max = values.iter().copied().reduce(f64::max)?;
-            Some(Spread { min, median: median(&values), max, rounds: values.len() })
+            (!values.is_empty()).then(|| Spread::of(&values))
         })
     }
 
     fn standing(&self) -> Standing {
-        match self.spreads() {
-            [Some(first), Some(second)] if self.comparable => {
-                let (low, high) =
-                    (first.median.min(second.median), first.median.max(second.median));
-                let is_close = high <= low * DIFFERENCE_MIN || high < MEDIAN_MIN;
-                if is_close || first.min <= second.max && second.min <= first.max {
-                    Standing::Unclear
-                } else if (first.median < second.median) == self.lower_is_better {
-                    Standing::Better
-                } else {
-                    Standing::Worse
-                }
-            }
-            _ => Standing::NotComparable,
+        match self.comparable {
+            true => Standing::of(self.spreads(), self.lower_is_better),
+            false => Standing::NotComparable,
         }
     }
 
@@ -126,7 +90,8 @@ impl Row {
             ratio if ratio < 10.0 => format!("{ratio:.2}× {direction}"),
             ratio => format!("{ratio:.0}× {direction}"),
         };
-        let rounds = if first.rounds.min(second.rounds) == 1 { ", in one round" } else { "" };
+        let has_one_round = self.values.iter().any(|side| side.iter().flatten().count() == 1);
+        let rounds = if has_one_round { ", in one round" } else { "" };
         match self.standing() {
             Standing::Better => format!("{subject} is better: {ratio}{rounds}"),
             Standing::Worse => format!("{subject} is worse: {ratio}{rounds}"),
@@ -157,7 +122,7 @@ impl Row {
         let percent = |value: f64| (value / scale * 100.0).clamp(0.0, 100.0);
         for ((name, spread), class) in sides.iter().zip(spreads).zip(["subject", "other"]) {
             let _ = write!(out, "<span>{}</span>", escape(name));
-            let Some(Spread { min, median, max, .. }) = spread else {
+            let Some(Spread { min, median, max }) = spread else {
                 out += "<span></span><span>no value</span>";
                 continue;
             };

@@ -7,6 +7,7 @@ mod folders;
 mod plans;
 mod readme;
 mod runs;
+mod standing;
 mod trends;
 
 use super::charts::escape;

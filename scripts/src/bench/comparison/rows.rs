@@ -2,14 +2,8 @@
 
 use crate::bench::comparison::fairness::{Metric, Outcome, Window};
 use crate::bench::saturation;
-use crate::bench::spread::Spread;
+use crate::bench::spread::{MEDIAN_MIN, Spread, Standing};
 use serde::{Deserialize, Serialize};
-
-/// Medians that differ by less than this factor count as equal.
-const DIFFERENCE_MIN: f64 = 1.05;
-/// The smallest median for which a ratio is computed. A smaller median is printed as zero in the
-/// tables, so a ratio to it would be noise.
-const MEDIAN_MIN: f64 = 0.005;
 
 /// One load, at one rate and with one driver.
 #[derive(Clone, Default, Deserialize, Serialize)]
@@ -85,14 +79,12 @@ impl Row {
             return format!("not compared: {}", self.caveat.as_deref().unwrap_or("no rounds"));
         };
         let (low, high) = (weir.median.min(kafka.median), weir.median.max(kafka.median));
-        if high <= low * DIFFERENCE_MIN || high < MEDIAN_MIN || weir.overlaps(kafka) {
-            return "not clearly different".to_owned();
-        }
         let factor =
             if low < MEDIAN_MIN { String::new() } else { format!("{:.1} times ", high / low) };
-        match (weir.median < kafka.median) == self.lower_is_better {
-            true => format!("{factor}better"),
-            false => format!("**{factor}worse**"),
+        match Standing::of([Some(weir), Some(kafka)], self.lower_is_better) {
+            Standing::Better => format!("{factor}better"),
+            Standing::Worse => format!("**{factor}worse**"),
+            Standing::Unclear | Standing::NotComparable => "not clearly different".to_owned(),
         }
     }
 }
