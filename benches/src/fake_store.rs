@@ -1,7 +1,7 @@
 //! The S3 server of the benchmarks of tiered storage. It runs until its standard input closes, and
 //! responds to each line of that input with one line of words.
 
-use object_store::fake::{BUCKET, FakeThread, Fault, Operation};
+use fake_store::{BUCKET, FakeThread, Fault, Operation};
 use std::io;
 use std::time::Duration;
 

@@ -228,7 +228,7 @@ fn formatted(level: Level, module: &str, text: &str) -> String {
 /// top folder, most specific first. Operators filter by component, so it stays the same when code
 /// moves.
 const COMPONENTS: [(&str, &str); 6] = [
-    ("broker::remote_storage::restore", "restore"),
+    ("restore", "restore"),
     ("broker::remote_storage::state_snapshots", "state_snapshots"),
     ("broker::remote_storage", "remote"),
     ("broker::shard::remote_storage", "archive"),

@@ -7,15 +7,19 @@ use model::crc32c;
 use runtime::Slice;
 use runtime::buffer::SharedBytes;
 
-pub(crate) const MD5_HEADER: &str = "content-md5";
-pub(crate) const CRC32C_HEADER: &str = "x-amz-checksum-crc32c";
+/// The header that carries `md5_of` the body.
+pub const MD5_HEADER: &str = "content-md5";
+/// The header that carries `crc32c_of` the body.
+pub const CRC32C_HEADER: &str = "x-amz-checksum-crc32c";
 const SLICE_BYTES: usize = 64 * 1024;
 
-pub(crate) fn md5_of(bytes: &[u8]) -> String {
+/// The MD5 digest in Base64.
+pub fn md5_of(bytes: &[u8]) -> String {
     STANDARD.encode(Md5::digest(bytes))
 }
 
-pub(crate) fn crc32c_of(bytes: &[u8]) -> String {
+/// The CRC-32C in Base64.
+pub fn crc32c_of(bytes: &[u8]) -> String {
     STANDARD.encode(crc32c::checksum(bytes).to_be_bytes())
 }
 

@@ -18,7 +18,6 @@ mod default_chain;
 mod directory;
 mod endpoint;
 mod error;
-pub mod fake;
 mod handle;
 mod object;
 mod probe;
@@ -40,3 +39,10 @@ pub use handle::Bucket;
 pub use object::{Listed, Version};
 pub use signing::{AccessKey, presign, query_of};
 pub use store::Store;
+
+/// The parts of the S3 protocol that a server needs too.
+pub mod protocol {
+    pub use crate::checksum::{CRC32C_HEADER, MD5_HEADER, crc32c_of, md5_of};
+    pub use crate::signing::{Unsigned, authorization, sha256_hex};
+    pub use crate::xml::Document;
+}

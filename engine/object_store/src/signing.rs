@@ -35,15 +35,19 @@ pub(crate) fn is_token(text: &str) -> bool {
 
 /// A request in canonical form: the path and query are encoded, and the parameters and the
 /// lower-case headers are sorted. The headers include `DATE_HEADER` and `PAYLOAD_HEADER`.
-pub(crate) struct Unsigned<'a> {
-    pub(crate) method: &'a str,
-    pub(crate) path: &'a str,
-    pub(crate) query: &'a str,
-    pub(crate) headers: &'a [(&'a str, String)],
+pub struct Unsigned<'a> {
+    /// The HTTP method.
+    pub method: &'a str,
+    /// The encoded path.
+    pub path: &'a str,
+    /// The encoded and sorted parameters.
+    pub query: &'a str,
+    /// The signed headers.
+    pub headers: &'a [(&'a str, String)],
 }
 
 /// Returns the value of the `Authorization` header.
-pub(crate) fn authorization(request: &Unsigned<'_>, key: &AccessKey, region: &str) -> String {
+pub fn authorization(request: &Unsigned<'_>, key: &AccessKey, region: &str) -> String {
     let Unsigned { method, path, query, headers } = *request;
     let header = |wanted: &str| {
         headers.iter().find(|(name, _)| *name == wanted).map_or("", |(_, value)| value.as_str())
@@ -120,7 +124,8 @@ pub fn query_of(parameters: &[(&str, &str)]) -> String {
     sorted.iter().map(encode).collect::<Vec<_>>().join("&")
 }
 
-pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
+/// The SHA-256 digest in hexadecimal.
+pub fn sha256_hex(bytes: &[u8]) -> String {
     hex(digest::digest(&digest::SHA256, bytes).as_ref())
 }
 

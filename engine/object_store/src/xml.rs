@@ -8,11 +8,11 @@ use quick_xml::events::Event;
 const PATH_BYTES_MAX: usize = 256;
 
 /// The path and text of every element, in the order in which the elements end.
-pub(crate) struct Document(Vec<(String, String)>);
+pub struct Document(Vec<(String, String)>);
 
 impl Document {
     /// Returns `None` unless the bytes hold a complete root element.
-    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
+    pub fn parse(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::from_str(std::str::from_utf8(bytes).ok()?);
         reader.config_mut().expand_empty_elements = true;
         let (mut elements, mut path, mut text) = (Vec::new(), String::new(), String::new());
@@ -54,7 +54,7 @@ impl Document {
     }
 
     /// The texts of the elements at a path such as `Delete/Object/Key`.
-    pub(crate) fn all<'a>(&'a self, wanted: &'a str) -> impl Iterator<Item = &'a str> {
+    pub fn all<'a>(&'a self, wanted: &'a str) -> impl Iterator<Item = &'a str> {
         self.elements().filter(move |(path, _)| *path == wanted).map(|(_, text)| text)
     }
 

@@ -1,13 +1,12 @@
 //! Defines the `weir` command line and dispatches to its subcommands.
 
-use crate::{doctor, node_label, recovery, remote, serve, tools};
+use crate::{doctor, node_label, recovery, remote, tools};
 use admin::output;
-use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 use clap_complete::Shell;
-use model::text::{Secrets, printable};
+use model::text::Secrets;
+use server::{serve, usage};
 use std::ffi::OsString;
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use storage::tools::repair::Mode;
@@ -29,7 +28,7 @@ pub fn command() -> Command {
             .value_parser(clap::value_parser!(PathBuf)),
     );
     let command = Command::new("weir")
-        .version(crate::VERSION)
+        .version(server::VERSION)
         .about("A Kafka-compatible broker: one thread per core, on io_uring or epoll")
         .subcommand_required(true)
         .arg_required_else_help(true)
@@ -148,18 +147,10 @@ fn run(args: Vec<OsString>) -> ExitCode {
     let secrets = Secrets::of(&args);
     let matches = match command().try_get_matches_from(serve::with_kafka_flags(args)) {
         Ok(matches) => matches,
-        Err(mut error) => {
-            if takes_secrets {
-                hide_stray_value(&mut error);
-            }
-            if error.use_stderr() {
-                for line in secrets.redact(&error.to_string()).lines() {
-                    let _ = writeln!(std::io::stderr(), "{}", printable(line));
-                }
-            } else {
-                output::check(error.print());
-            }
-            return ExitCode::from(u8::from(error.use_stderr()) * 2);
+        Err(error) if error.use_stderr() => return usage::report(error, &secrets, takes_secrets),
+        Err(help) => {
+            output::check(help.print());
+            return ExitCode::SUCCESS;
         }
     };
     match matches.subcommand().expect("clap requires one") {
@@ -191,11 +182,11 @@ fn run(args: Vec<OsString>) -> ExitCode {
         }
         ("man", args) => {
             let dir: &PathBuf = args.get_one("dir").expect("clap requires it");
-            crate::man::write(command(), dir)
+            server::man::write(command(), dir)
                 .map_or_else(|why| admin::failed(&why), |()| ExitCode::SUCCESS)
         }
         ("version", _) => {
-            output::write(format!("weir {}\n", crate::VERSION).as_bytes());
+            output::write(format!("weir {}\n", server::VERSION).as_bytes());
             ExitCode::SUCCESS
         }
         ("serve", args) => serve::run(args),
@@ -203,19 +194,6 @@ fn run(args: Vec<OsString>) -> ExitCode {
         ("remote", args) => remote::run(args),
         ("ui", args) => admin::ui::run(args),
         _ => admin::run(&matches).unwrap_or(ExitCode::from(2)),
-    }
-}
-
-/// Removes the text of an unexpected argument that is not a flag from a usage error, because such
-/// an argument is often the rest of an unquoted secret.
-fn hide_stray_value(error: &mut clap::Error) {
-    let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
-    let is_flag = argument.starts_with('-') && !argument.starts_with("---");
-    if error.kind() == ErrorKind::UnknownArgument && !is_flag {
-        let advice = "[hidden]: quote values that contain spaces, and name a file with --config or \
-                      --password-file";
-        error.insert(ContextKind::InvalidArg, ContextValue::String(advice.to_owned()));
-        error.remove(ContextKind::Suggested);
     }
 }
 

@@ -1,17 +1,17 @@
 //! `weir remote restore`, `check` and `repair`: their arguments, and the text of their reports.
 
-use crate::serve;
 use crate::tools::{on_runtime, print_error, say};
 use admin::units::{display_bytes, display_seconds};
 use admin::view::{View, print_json};
-use broker::remote_storage::restore::{
-    self, CheckOptions, CheckReport, Loss, RepairOptions, RepairReport, RestoreMode,
-    RestoreOptions, RestoreReport, Severity,
-};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use config::Config;
 use model::TopicId;
+use restore::{
+    self, CheckOptions, CheckReport, Loss, RepairOptions, RepairReport, RestoreMode,
+    RestoreOptions, RestoreReport, Severity,
+};
 use serde_json::json;
+use server::serve;
 use std::process::ExitCode;
 
 /// The exit code for a corrupt or missing object, as `weir inspect` has for a corrupt file.

@@ -11,7 +11,6 @@ use model::text::Secrets;
 use runtime::fs::{self, TemporaryDir};
 use runtime::left_memory::OrphanedMemory;
 use runtime::socket::Listener;
-use std::ffi::OsString;
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
@@ -47,8 +46,7 @@ pub(crate) fn serve_if_requested() -> Option<ExitCode> {
         return None;
     }
     runtime::process::die_with_parent();
-    let own = ["weir", "serve"].map(OsString::from);
-    Some(weir::cli::main(own.into_iter().chain(args)))
+    Some(server::serve::main(args))
 }
 
 /// The embedded cluster: one standalone broker, or several combined nodes. Dropping the value stops

@@ -20,8 +20,7 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "engine/broker",
         "error observe quotas network fetch partitions shard cluster replication remote_storage scrub \
-         metadata coordinators share_groups shadow remote_storage::state_snapshots \
-         remote_storage::restore api server",
+         metadata coordinators share_groups shadow remote_storage::state_snapshots api server",
     ),
     (
         "loadgen",

@@ -74,9 +74,29 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "config",
         ],
     ),
+    ("engine/server", &["model", "config", "broker"]),
+    (
+        "engine/tools/restore",
+        &[
+            "broker",
+            "config",
+            "coordinator",
+            "metadata",
+            "model",
+            "object_store",
+            "partition",
+            "remote_storage",
+            "runtime",
+            "storage",
+            "wire",
+        ],
+    ),
+    ("engine/testing/fake_store", &["http", "object_store", "runtime", "transport"]),
     (
         "engine/weir",
         &[
+            "server",
+            "restore",
             "model",
             "runtime",
             "wire",
@@ -95,6 +115,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "engine/testing/sim_cluster",
         &[
             "admin",
+            "restore",
+            "fake_store",
             "storage",
             "model",
             "runtime",
@@ -140,7 +162,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("engine/tools/deserializer", &["http", "model", "runtime"]),
-    ("loadgen", &["model", "runtime", "wire", "client", "http", "weir", "properties", "config"]),
+    ("loadgen", &["model", "runtime", "wire", "client", "http", "server", "properties", "config"]),
     (
         "benches",
         &[
@@ -151,7 +173,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "partition",
             "broker",
             "config",
-            "object_store",
+            "fake_store",
             "testkit",
         ],
     ),
@@ -162,7 +184,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
 const DEVELOPMENT_CRATES: [&str; 3] = ["engine/testing/", "benches", "scripts"];
 
 /// The crates for which Cargo.toml enables debug assertions.
-const DEBUG_ASSERTIONS: [&str; 3] = ["engine/controller/", "engine/runtime/", "engine/weir/"];
+const DEBUG_ASSERTIONS: [&str; 3] = ["engine/controller/", "engine/runtime/", "engine/server/"];
 
 /// The maximum length of a file in lines. `LONGER` lists the exceptions.
 const LINES_MAX: usize = 1000;

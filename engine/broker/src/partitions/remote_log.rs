@@ -219,7 +219,7 @@ impl Stored {
 /// The abort markers for the transactions that are open in `producers`, each with the transaction's
 /// offset range if the markers are appended from `end` on. Before `install` appends them, the head
 /// object (the partition's manifest) must list these transactions as aborted.
-pub(crate) fn open_transactions(producers: &Producers, end: Offset) -> Vec<(Marker, Aborted)> {
+pub fn open_transactions(producers: &Producers, end: Offset) -> Vec<(Marker, Aborted)> {
     let open = producers.iter().filter_map(|one| Some((one, one.open_since?)));
     let abort = |((one, first), index): ((partition::ProducerDescription, Offset), i64)| {
         let (producer, coordinator_epoch) = (one.producer, one.coordinator_epoch);
@@ -255,7 +255,7 @@ pub(crate) async fn append_markers(
 ///
 /// # Errors
 /// A disk operation fails. If the file `remote` was written, `Tier::recover` finishes the change.
-pub(crate) async fn install(
+pub async fn install(
     log: &Log,
     head: &Head,
     producers: &Producers,

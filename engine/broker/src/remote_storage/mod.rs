@@ -2,8 +2,7 @@
 //! reads.
 //!
 //! `maintenance` runs one task at a time for each partition. No network wait holds up a fetch or a
-//! produce. `state_snapshots` uploads the metadata and the group offsets, and `restore` rebuilds a
-//! cluster from the bucket.
+//! produce. `state_snapshots` uploads the metadata and the group offsets.
 
 mod aborted_list;
 mod agreement;
@@ -22,7 +21,6 @@ pub(crate) mod metrics;
 pub(crate) mod purged_input;
 mod reader;
 pub(crate) mod reads;
-pub mod restore;
 mod rollback;
 mod sole_process;
 pub(crate) mod state_snapshots;

@@ -14,7 +14,7 @@ const PRODUCER_ID_BITS: u32 = 40;
 const BLOCK_IDS: i64 = 1000;
 
 /// The first producer ID that a standalone broker issues in an epoch.
-pub(crate) fn first_of(epoch: LeaderEpoch) -> i64 {
+pub fn first_of(epoch: LeaderEpoch) -> i64 {
     i64::from(epoch.0) << PRODUCER_ID_BITS
 }
 

@@ -29,7 +29,7 @@ use std::time::Duration;
 use storage::directory::notes;
 
 /// The subdirectory of a log directory that takes all writes of a rehearsed restore.
-pub(crate) const REHEARSAL: &str = "rehearsal";
+pub const REHEARSAL: &str = "rehearsal";
 /// The interval at which a task that wants to write to the object store checks whether the broker
 /// has determined the store's id, or has found that no clone of it runs.
 const IDENTITY_POLL: Duration = Duration::from_millis(10);

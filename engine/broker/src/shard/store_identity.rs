@@ -17,14 +17,15 @@ use std::time::Duration;
 
 /// The name of the file in each log directory that records the object store's id. It holds a
 /// `Claim`, and on a second line the cluster id.
-pub(crate) const NOTE: &str = "remote-store";
+pub const NOTE: &str = "remote-store";
 /// The warning that the object store is not this cluster's is repeated after this time.
 const REMINDER: Duration = Duration::from_secs(600);
 
 /// What a broker has recorded of its object store's id: none, a proposed id or a confirmed one. It
 /// is stored in the log directories and reported to other brokers. Later states compare as greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Claim {
+pub enum Claim {
+    /// The broker has recorded no id.
     #[default]
     None,
     /// The broker may have written this id to a store.
@@ -57,7 +58,7 @@ impl Claim {
 
     /// The content of the `remote-store` file: the proposed or confirmed store id, and on a second
     /// line the cluster id.
-    pub(crate) fn note(self, cluster_id: &str) -> String {
+    pub fn note(self, cluster_id: &str) -> String {
         format!("{self}\n{cluster_id}")
     }
 }

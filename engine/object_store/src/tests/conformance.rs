@@ -1,11 +1,13 @@
 //! The behavior that every store must have, checked on each kind of store.
 
-use super::support::{ANY_PORT, KEYS, assert_fails, body, bucket_of, on_host, pattern, simulate};
+use super::support::{
+    ANY_PORT, KEYS, assert_fails, body, bucket_of, config_of, on_host, pattern, simulate,
+};
 use crate::error::ErrorKind;
-use crate::fake::{self, FakeStore, FakeThread};
 use crate::handle::Bucket;
 use crate::object::Listed;
 use crate::store::Store;
+use fake_store::{FakeStore, FakeThread};
 use runtime::buffer::SharedBytes;
 use runtime::fs::{self, TemporaryDir};
 use runtime::socket::Listener;
@@ -103,9 +105,11 @@ fn the_simulated_fake_conforms_with_short_pages() {
 fn the_fake_on_its_own_thread_conforms() {
     let server = FakeThread::start();
     on_host(async {
-        conform(&Bucket::new(Store::new(fake::config(server.address(), ""))), "t", 3).await;
+        conform(&Bucket::new(Store::new(config_of(server.address(), ""))), "t", 3).await;
     });
-    assert!(server.with(|store| store.keys().is_empty() && store.count(fake::Operation::Put) > 3));
+    assert!(
+        server.with(|store| store.keys().is_empty() && store.count(fake_store::Operation::Put) > 3)
+    );
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::support::{KEYS, SCRIPTED, assert_fails, body, bucket_of, pattern, response, simulate};
 use crate::error::ErrorKind;
-use crate::fake::{Fault, Operation};
+use fake_store::{Fault, Operation};
 use runtime::socket::Listener;
 use runtime::timer::within;
 use runtime::{all, both, spawn, timer};

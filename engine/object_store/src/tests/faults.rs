@@ -1,12 +1,13 @@
 //! No fault of a store is taken for a result, and each error says what to do.
 
 use super::support::{
-    FAKE, KEYS, SCRIPTED, assert_fails, body, bucket_of, pattern, response, script, simulate,
+    FAKE, KEYS, SCRIPTED, assert_fails, body, bucket_of, config_of, pattern, response, script,
+    simulate,
 };
 use crate::error::ErrorKind::{Conflict, Denied, Unavailable, Unsupported};
-use crate::fake::{self, FakeStore, Fault, Operation};
 use crate::handle::Bucket;
 use crate::store::Store;
+use fake_store::{FakeStore, Fault, Operation};
 use runtime::timer;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -237,7 +238,7 @@ fn the_probe_refuses_only_a_proven_violation() {
 fn uploads_use_crc32c_only_where_it_is_enforced_and_requests_are_counted() {
     simulate(|store, _| async move {
         for fault in [Some(Fault::IgnoreCrc32c), None] {
-            let shared = Store::new(fake::config(FAKE, "p"));
+            let shared = Store::new(config_of(FAKE, "p"));
             let bucket = Bucket::new(std::sync::Arc::clone(&shared));
             store.set_faults(move |_| fault);
             bucket.probe("").await.unwrap();
@@ -273,7 +274,7 @@ fn upload_meets_a_bucket_encryption_policy_or_fails_with_an_error_that_names_it(
         store.require_encryption();
         let denied = plain.probe("probe/").await.unwrap_err().to_string();
         assert!(denied.contains("weir.remote.storage.server.side.encryption"), "{denied}");
-        let (name, region) = (fake::BUCKET, fake::REGION);
+        let (name, region) = (fake_store::BUCKET, fake_store::REGION);
         let bucket = bucket_of(&format!(
             "url=s3://{name} endpoint=http://{FAKE} region={region} {KEYS} \
              server.side.encryption=aws:kms kms.key.id=arn:aws:kms:r:1:key/a"

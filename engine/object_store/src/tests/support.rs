@@ -2,9 +2,9 @@
 
 use crate::config::StoreConfig;
 use crate::error::{ErrorKind, StoreError};
-use crate::fake::{self, FakeStore};
 use crate::handle::Bucket;
 use crate::store::Store;
+use fake_store::FakeStore;
 use http::incoming::{Incoming, Received, receive_pool};
 use runtime::buffer::SharedBytes;
 use runtime::simulated::Disk;
@@ -12,6 +12,7 @@ use runtime::socket::Listener;
 use runtime::world::World;
 use runtime::{Io, Runtime, spawn};
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
@@ -38,7 +39,7 @@ pub(super) fn simulate<F: Future<Output = ()> + 'static>(
     world.start(machine, move || async move {
         let store = FakeStore::new();
         store.start(FAKE).unwrap();
-        test(store, Bucket::new(Store::new(fake::config(FAKE, "p")))).await;
+        test(store, Bucket::new(Store::new(config_of(FAKE, "p")))).await;
         done.set(true);
     });
     let until = world.now() + Duration::from_secs(86_400);
@@ -54,6 +55,12 @@ pub(super) fn parse(text: &str) -> Result<Option<StoreConfig>, String> {
         pairs.rfind(|(found, _)| *found == name).map(|(_, value)| value.to_owned())
     };
     StoreConfig::from_sources(&find, &find)
+}
+
+/// Like `fake_store::config`, whose result has the type of another build of this crate.
+pub(super) fn config_of(address: SocketAddr, prefix: &str) -> StoreConfig {
+    let settings = BTreeMap::from_iter(fake_store::settings(address, prefix));
+    StoreConfig::from_settings(&|name| settings.get(name).cloned()).unwrap().unwrap()
 }
 
 pub(super) fn bucket_of(text: &str) -> Rc<Bucket> {

@@ -4,7 +4,7 @@ use crate::common::start_broker;
 use crate::monitoring::{page, sum};
 use crate::produce_consume::{failure, text};
 use crate::three_nodes::three_nodes;
-use object_store::fake::{FakeThread, Fault, Operation};
+use fake_store::{FakeThread, Fault, Operation};
 use std::time::Duration;
 use testkit::{Cluster, eventually};
 

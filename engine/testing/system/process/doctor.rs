@@ -5,7 +5,7 @@ use crate::common::{
     BrokerExt, Mounted, WEIR, default_broker, retry_up_to_three_times, serve, start_broker,
     temporary,
 };
-use object_store::fake::{FakeThread, Fault, SECRET_ACCESS_KEY};
+use fake_store::{FakeThread, Fault, SECRET_ACCESS_KEY};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::Read;

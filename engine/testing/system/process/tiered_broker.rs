@@ -55,7 +55,7 @@ pub(crate) fn directory_store(dir: &Path) -> String {
 }
 
 /// Returns the broker settings that use this fake S3 server as the object store.
-pub(crate) fn fake_store(fake: &object_store::fake::FakeThread) -> String {
+pub(crate) fn fake_store(fake: &fake_store::FakeThread) -> String {
     let pairs = fake.settings("tests").into_iter().map(|(name, value)| format!("{name}={value} "));
     pairs.collect::<String>() + SMALL_OBJECTS
 }

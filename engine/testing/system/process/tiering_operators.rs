@@ -9,7 +9,7 @@ use crate::restore::{
 use crate::tiered_broker::{
     EARLIEST_LOCAL, LATEST, TIERED, TieredBroker, command, fake_store, files,
 };
-use object_store::fake::{FakeThread, Fault, Operation};
+use fake_store::{FakeThread, Fault, Operation};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use testkit::eventually;

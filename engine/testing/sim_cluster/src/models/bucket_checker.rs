@@ -5,8 +5,8 @@
 //! never decreases, an earlier leader never replaces a later one as its writer, and no offset ever
 //! has two different records.
 
+use fake_store::FakeStore;
 use model::{Offset, TopicPartition};
-use object_store::fake::FakeStore;
 use remote_storage::{Chunk, Entry, Footer, Head, Layout, PartitionKey};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,8 +7,8 @@ use super::{torn, workload};
 use crate::clients::bystanders::{self, Bystanders, EVICTING, LARGE_SEGMENTS, Settings};
 use crate::scenarios::replicated::tiered::cluster::{STORE, settings_for};
 use crate::shared::Outcome;
-use broker::remote_storage::restore::{RepairOptions, repair};
-use object_store::fake::{self, FakeStore};
+use fake_store::FakeStore;
+use restore::{RepairOptions, repair};
 use runtime::simulated::{Disk, SavedFile};
 use runtime::socket::Listener;
 use std::ops::Range;
@@ -249,7 +249,7 @@ impl Run {
                 Doubt::NoFsync => self.nodes.world.cut_power(self.nodes.all[node].machine),
             }
         }
-        self.store.set_faults(move |_| is_store_down.then_some(fake::Fault::Unavailable));
+        self.store.set_faults(move |_| is_store_down.then_some(fake_store::Fault::Unavailable));
         (0..self.nodes.all.len()).for_each(|node| self.nodes.start(node));
         self.write("unrelated", 100);
         let files = self.nodes.all.iter().flat_map(|node| node.disk.files());
@@ -283,7 +283,7 @@ impl Run {
             let file = (&disk, &*torn::segment_with(&disk, last));
             Damage::inflict(file, case::Fault::FlippedBit, near, &mut self.nodes.random);
         }
-        self.store.set_faults(|_| Some(fake::Fault::Unavailable));
+        self.store.set_faults(|_| Some(fake_store::Fault::Unavailable));
         (0..self.nodes.all.len()).for_each(|node| self.nodes.start(node));
         self.write("tiered", 100);
         self.clients(Bystanders::check_alarm);
@@ -307,7 +307,7 @@ impl Run {
         self.restart_in_transactions(|store| match is_lost {
             true => assert!(store.remove(&head)),
             false => store.set_faults(move |request| {
-                (request.key == head).then_some(fake::Fault::Error(500, "InternalError"))
+                (request.key == head).then_some(fake_store::Fault::Error(500, "InternalError"))
             }),
         });
         self.check_bystanders();

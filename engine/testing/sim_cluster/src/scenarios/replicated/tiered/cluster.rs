@@ -4,8 +4,8 @@ use crate::models::bucket_checker::BucketChecker;
 use crate::scenarios::replicated::Run;
 use crate::shape::TopicSettings;
 use crate::shared::Shared;
+use fake_store::{FakeStore, Fault, Operation, Request};
 use model::{Offset, TopicPartition};
-use object_store::fake::{self, FakeStore, Fault, Operation, Request};
 use runtime::simulated::Disk;
 use runtime::socket::Listener;
 use runtime::world::MachineNumber;
@@ -39,11 +39,11 @@ pub(super) fn tiered_topic() -> TopicSettings {
 /// The settings of a broker whose store is at this address.
 pub(crate) fn settings_for(store: SocketAddr) -> Vec<(&'static str, String)> {
     let access = [
-        ("weir.remote.storage.url", format!("s3://{}/", fake::BUCKET)),
+        ("weir.remote.storage.url", format!("s3://{}/", fake_store::BUCKET)),
         ("weir.remote.storage.endpoint", format!("http://{store}")),
-        ("weir.remote.storage.region", fake::REGION.to_owned()),
-        ("weir.remote.storage.access.key.id", fake::ACCESS_KEY_ID.to_owned()),
-        ("weir.remote.storage.secret.access.key", fake::SECRET_ACCESS_KEY.to_owned()),
+        ("weir.remote.storage.region", fake_store::REGION.to_owned()),
+        ("weir.remote.storage.access.key.id", fake_store::ACCESS_KEY_ID.to_owned()),
+        ("weir.remote.storage.secret.access.key", fake_store::SECRET_ACCESS_KEY.to_owned()),
     ];
     access.into_iter().chain(SMALL.map(|(name, value)| (name, value.to_owned()))).collect()
 }

@@ -1,7 +1,7 @@
 //! Scenarios of retention, DeleteRecords and topic deletion in the bucket.
 
 use crate::scenarios::replicated::tiered::stage::{Stage, TOPIC, batch, is_data};
-use object_store::fake::{FakeStore, Fault, Operation};
+use fake_store::{FakeStore, Fault, Operation};
 use std::time::Duration;
 use wire::messages::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,

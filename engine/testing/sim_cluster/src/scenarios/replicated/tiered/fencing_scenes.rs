@@ -4,8 +4,8 @@
 use crate::scenarios::replicated::tiered::stage::{
     Stage, TOPIC, batch, is_data, is_head_swap, produce,
 };
+use fake_store::{FakeStore, Fault, Operation};
 use model::BrokerId;
-use object_store::fake::{FakeStore, Fault, Operation};
 use remote_storage::{ObjectName, Owner};
 use std::time::Duration;
 

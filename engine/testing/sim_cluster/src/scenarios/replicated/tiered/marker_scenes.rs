@@ -2,8 +2,8 @@
 
 use crate::clients::leaders::{Leaders, TRANSACTION_KEY};
 use crate::scenarios::replicated::tiered::stage::{Stage, TOPIC};
+use fake_store::FakeStore;
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
-use object_store::fake::FakeStore;
 use std::time::Duration;
 use wire::messages::{
     EndTxnRequest, EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse,

@@ -6,7 +6,7 @@
 
 use crate::scenarios::replicated::tiered::standalone::{BROKER, Standalone, TABLE};
 use crate::scenarios::replicated::tiered::tools::{Objects, tool_config};
-use broker::remote_storage::restore::{RepairOptions, RestoreOptions, repair};
+use restore::{RepairOptions, RestoreOptions, repair};
 use testkit::seeds::run_seeds;
 
 type Action = fn(&mut Standalone);

@@ -11,8 +11,8 @@ use crate::scenarios::replicated::tiered::cluster::tiered_topic;
 use crate::scenarios::replicated::tiered::restored::read_all;
 use crate::scenarios::replicated::tiered::stage::{Stage, batch};
 use crate::shared::Shared;
+use fake_store::{FakeStore, Fault};
 use model::{BatchBuilder, BrokerId, Compression, ErrorCode, Producer};
-use object_store::fake::{self, FakeStore, Fault};
 use runtime::random::Random;
 use runtime::simulated::Disk;
 use std::cell::Cell;
@@ -163,7 +163,7 @@ fn act(stage: &mut Stage, random: &mut Random) {
         }
         3 => {
             let url = |prefix: &str| {
-                ("weir.remote.storage.url", format!("s3://{}/{prefix}", fake::BUCKET))
+                ("weir.remote.storage.url", format!("s3://{}/{prefix}", fake_store::BUCKET))
             };
             for prefix in ["wrong", ""] {
                 stage.kill(broker);

@@ -3,8 +3,8 @@
 use crate::scenarios::replicated::Run;
 use crate::scenarios::replicated::tiered::restored::read_all;
 use crate::scenarios::replicated::tiered::stage::{Stage, TOPIC, batch, is_data};
+use fake_store::{FakeStore, Fault, Operation};
 use model::{BatchBuilder, Compression};
-use object_store::fake::{self, FakeStore, Fault, Operation};
 use std::time::Duration;
 
 impl Stage {
@@ -31,7 +31,7 @@ impl Stage {
     fn restart_with_prefix(&mut self, broker: i32, prefix: &str) {
         self.run
             .settings
-            .push(("weir.remote.storage.url", format!("s3://{}/{prefix}", fake::BUCKET)));
+            .push(("weir.remote.storage.url", format!("s3://{}/{prefix}", fake_store::BUCKET)));
         self.rejoin(broker);
     }
 }

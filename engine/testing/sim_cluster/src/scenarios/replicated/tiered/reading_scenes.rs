@@ -3,8 +3,8 @@
 use crate::clients::leaders::address_of;
 use crate::clients::peer::{Peer, batch_of};
 use crate::scenarios::replicated::tiered::stage::{Stage, TOPIC, batch, is_data, produce};
+use fake_store::{FakeStore, Fault, Operation};
 use model::ErrorCode;
-use object_store::fake::{FakeStore, Fault, Operation};
 use runtime::{clock, timer};
 use std::cell::Cell;
 use std::collections::BTreeSet;

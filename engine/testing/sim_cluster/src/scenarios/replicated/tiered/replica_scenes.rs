@@ -3,8 +3,8 @@
 
 use crate::scenarios::replicated::scenes::producer_of;
 use crate::scenarios::replicated::tiered::stage::{Stage, TOPIC, batch, is_data, produce};
+use fake_store::{FakeStore, Fault, Operation};
 use model::{ErrorCode, Producer, ProducerId};
-use object_store::fake::{FakeStore, Fault, Operation};
 use runtime::simulated::Link;
 use std::time::Duration;
 

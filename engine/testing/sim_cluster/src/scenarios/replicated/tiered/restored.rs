@@ -3,11 +3,11 @@
 use crate::clients::peer::{FetchedRecords, Peer};
 use crate::scenarios::replicated::tiered::cluster::settings_for;
 use crate::scenarios::replicated::tiered::stage::Stage;
-use broker::remote_storage::restore::{RestoreMode, RestoreOptions, restore};
 use broker::server::{self, HostResources};
 use config::Config;
+use fake_store::FakeStore;
 use model::ErrorCode;
-use object_store::fake::FakeStore;
+use restore::{RestoreMode, RestoreOptions, restore};
 use runtime::simulated::Disk;
 use runtime::socket::Listener;
 use runtime::{spawn, timer};

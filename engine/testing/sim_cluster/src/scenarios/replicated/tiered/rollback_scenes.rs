@@ -5,8 +5,8 @@ use crate::scenarios::replicated::tiered::cluster::STORE;
 use crate::scenarios::replicated::tiered::restored::standalone_config;
 use crate::scenarios::replicated::tiered::stage::{Stage, batch, produce};
 use crate::scenarios::replicated::tiered::standalone::{BROKER, Standalone};
-use broker::remote_storage::restore::{RestoreMode, RestoreOptions, restore};
-use object_store::fake::{FakeStore, Fault, Operation};
+use fake_store::{FakeStore, Fault, Operation};
+use restore::{RestoreMode, RestoreOptions, restore};
 
 impl Stage {
     fn is_cluster_paused(&mut self) -> bool {

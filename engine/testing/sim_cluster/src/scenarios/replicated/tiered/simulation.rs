@@ -12,8 +12,8 @@ use crate::scenarios::replicated::tiered::cluster::{Cluster, local_start, tiered
 use crate::scenarios::replicated::{FAULT_ROUNDS, Run};
 use crate::shape::{Kind, Shape};
 use crate::shared::{Outcome, Shared, name_of};
+use fake_store::{FakeStore, Fault};
 use model::{BatchBuilder, BrokerId, Compression, Offset, PartitionIndex, TopicId, TopicPartition};
-use object_store::fake::{FakeStore, Fault};
 use runtime::random::Random;
 use sim::history::{self, Operation, Outcome as Ended, Record, Step};
 use std::cell::RefCell;

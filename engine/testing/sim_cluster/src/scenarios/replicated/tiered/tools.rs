@@ -2,10 +2,8 @@
 
 use crate::scenarios::replicated::tiered::cluster::{Cluster, STORE};
 use crate::scenarios::replicated::tiered::restored::standalone_config;
-use broker::remote_storage::restore::{
-    CheckOptions, Finding, RepairOptions, Severity, check, repair,
-};
 use config::Config;
+use restore::{CheckOptions, Finding, RepairOptions, Severity, check, repair};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 

@@ -6,7 +6,7 @@ use crate::scenarios::replicated::tiered::cluster::Cluster;
 use crate::scenarios::replicated::tiered::simulation::run_on;
 use crate::scenarios::replicated::{FAULT_ROUNDS, Run};
 use crate::shared::Outcome;
-use object_store::fake::FakeStore;
+use fake_store::FakeStore;
 use sim::history;
 use std::time::Duration;
 
@@ -53,8 +53,8 @@ pub fn run_bucket(seed: u64) -> Outcome {
 mod tests {
     use super::*;
     use crate::scenarios::replicated::tiered::stage::{Stage, produce};
+    use fake_store::{Fault, Operation, Request};
     use model::{BatchBuilder, Compression};
-    use object_store::fake::{Fault, Operation, Request};
 
     fn is_download(request: &Request) -> bool {
         request.operation == Operation::Get && request.key.contains("/transit/")

@@ -1,11 +1,11 @@
 //! Decides the catalog and the first leader epoch of a restored broker. It does no I/O.
 
-use crate::remote_storage::restore::pinning::{defaults_of, pin};
-use crate::remote_storage::restore::report::{Loss, RestoreReport};
-use crate::remote_storage::restore::survey::Survey;
-use crate::shard::producer_ids::first_of;
+use crate::pinning::{defaults_of, pin};
+use crate::report::{Loss, RestoreReport};
+use crate::survey::Survey;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use broker::offline::first_producer_id;
 use metadata::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC, setting_of};
 use metadata::effective_config::SettingValues;
 use metadata::standalone::StoredRecords;
@@ -81,7 +81,7 @@ impl Plan {
         report.scram_credentials = stored.security.credentials().count();
         report.topics = survey.topics.len();
         report.leader_epoch = plan.epoch.0 + 1;
-        report.first_producer_id = first_of(LeaderEpoch(report.leader_epoch));
+        report.first_producer_id = first_producer_id(LeaderEpoch(report.leader_epoch));
         let message = "This release does not accept these settings.";
         report.not_restored.extend(Loss::of("settings", message, dropped));
         let message = "The source broker's configuration had other topic defaults. Add these \
@@ -131,7 +131,7 @@ impl Plan {
 /// Chooses the leader epoch of the restore. It is above every leader epoch in the bucket, and the
 /// producer ids that a standalone broker derives from it are above every issued producer id.
 fn epoch_of(survey: &Survey) -> Result<LeaderEpoch, String> {
-    let of_producer_id = |id: i64| id / first_of(LeaderEpoch(1));
+    let of_producer_id = |id: i64| id / first_producer_id(LeaderEpoch(1));
     let extents = survey.extents.values();
     let producers = extents.clone().flat_map(|extent| &extent.producer_ids);
     let producers = producers.map(|id| of_producer_id(*id)).filter(|at| *at < ISSUED_EPOCH_MAX);
@@ -172,7 +172,7 @@ fn differing_defaults(cluster: &ClusterEntry, configured: &SettingValues) -> Vec
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::remote_storage::restore::survey::{Extent, SurveyedTopic};
+    use crate::survey::{Extent, SurveyedTopic};
     use model::{PartitionIndex, TopicName, TopicPartition};
 
     #[test]
@@ -182,7 +182,7 @@ mod tests {
         let topic = Topic { id: topic_id, name, partitions: 1, settings };
         let mut survey = Survey::default();
         survey.topics.push(SurveyedTopic { topic, is_tiered: false });
-        let producer_ids = vec![first_of(LeaderEpoch(40)) + 7, i64::MAX];
+        let producer_ids = vec![first_producer_id(LeaderEpoch(40)) + 7, i64::MAX];
         let extent =
             Extent { has_objects: true, leader_epoch: 9, producer_ids, ..Extent::default() };
         survey.extents.insert(TopicPartition { topic_id, partition: PartitionIndex(2) }, extent);

@@ -4,9 +4,9 @@
 //! manifest in the bucket). An object therefore counts as faulty only if the head object still
 //! lists it after the failed read.
 
-use crate::remote_storage::restore::examination::{Examination, text_of};
-use crate::remote_storage::restore::report::{CheckReport, Finding, Severity};
-use crate::remote_storage::restore::source::{Source, open_bucket};
+use crate::examination::{Examination, text_of};
+use crate::report::{CheckReport, Finding, Severity};
+use crate::source::{Source, open_bucket};
 use config::Config;
 use metadata::topic_settings::OFFSETS_TOPIC;
 use model::{Topic, TopicId, TopicPartition};

@@ -3,6 +3,7 @@
 //! In: a node's configuration. Out: a report, and for a restore a data directory and a fenced
 //! source cluster. Never: the deletion of a data object, or a directory that starts before it is
 //! complete.
+#![forbid(unsafe_code)]
 
 mod check;
 mod cut;

@@ -1,11 +1,12 @@
 //! The S3 operations of the fake store: authentication, GET, PUT, listing and bulk delete.
 
-use super::fault::{Fault, Operation, Request};
-use super::state::{ACCESS_KEY_ID, BUCKET, FakeStore, REGION, SECRET_ACCESS_KEY};
-use crate::checksum::{CRC32C_HEADER, MD5_HEADER, crc32c_of, md5_of};
-use crate::signing::{AccessKey, Unsigned, authorization};
-use crate::xml::Document;
+use crate::fault::{Fault, Operation, Request};
+use crate::state::{ACCESS_KEY_ID, BUCKET, FakeStore, REGION, SECRET_ACCESS_KEY};
 use http::incoming::Received;
+use object_store::AccessKey;
+use object_store::protocol::{
+    CRC32C_HEADER, Document, MD5_HEADER, Unsigned, authorization, crc32c_of, md5_of,
+};
 use percent_encoding::percent_decode_str;
 use quick_xml::escape::escape;
 use runtime::buffer::SharedBytes;
@@ -16,15 +17,15 @@ const KEYS_MAX: usize = 1000;
 const BENCHMARK_HASHED_BYTES_MAX: usize = 4096;
 
 /// A response before it is encoded.
-pub(super) struct Reply {
-    pub(super) status: u16,
-    pub(super) headers: Vec<(&'static str, String)>,
-    pub(super) body: SharedBytes,
-    pub(super) is_document: bool,
+pub(crate) struct Reply {
+    pub(crate) status: u16,
+    pub(crate) headers: Vec<(&'static str, String)>,
+    pub(crate) body: SharedBytes,
+    pub(crate) is_document: bool,
 }
 
 impl Reply {
-    pub(super) fn error(status: u16, code: &str) -> Self {
+    pub(crate) fn error(status: u16, code: &str) -> Self {
         Self::document(status, &format!("<Error><Code>{code}</Code></Error>"))
     }
 
@@ -52,7 +53,7 @@ fn keys_to_delete(received: &Received) -> Vec<String> {
 }
 
 /// Classifies a request, which must use path-style addressing.
-pub(super) fn parse(received: &Received, connection: u64) -> Result<Request, Reply> {
+pub(crate) fn parse(received: &Received, connection: u64) -> Result<Request, Reply> {
     let path = received.path.trim_start_matches('/');
     let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
     if bucket != BUCKET {
@@ -110,7 +111,7 @@ fn authenticate(received: &Received) -> Result<(), Reply> {
     Ok(())
 }
 
-pub(super) fn apply(
+pub(crate) fn apply(
     store: &FakeStore,
     request: &Request,
     received: Received,
@@ -142,7 +143,7 @@ pub(super) fn apply(
     }
 }
 
-pub(super) fn check_condition(
+pub(crate) fn check_condition(
     store: &FakeStore,
     key: &str,
     received: &Received,

@@ -1,8 +1,8 @@
 //! The connections of the fake store: it reads requests, applies faults and sends responses.
 
-use super::fault::{Fault, Request};
-use super::operations::{self, Reply};
-use super::state::FakeStore;
+use crate::fault::{Fault, Request};
+use crate::operations::{self, Reply};
+use crate::state::FakeStore;
 use http::incoming::{Incoming, Received, receive_pool};
 use runtime::buffer::SharedBytes;
 use runtime::socket::Listener;

@@ -3,9 +3,9 @@
 //!
 //! It changes objects by compare-and-swap, and deletes nothing.
 
-use crate::remote_storage::restore::repair_partition::Partition;
-use crate::remote_storage::restore::report::{RepairReport, RepairStep};
-use crate::remote_storage::restore::source::{Source, open_bucket};
+use crate::repair_partition::Partition;
+use crate::report::{RepairReport, RepairStep};
+use crate::source::{Source, open_bucket};
 use config::Config;
 use model::{TopicId, TopicPartition};
 use object_store::{Bucket, ErrorKind};

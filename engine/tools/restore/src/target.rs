@@ -4,9 +4,7 @@
 //! refuses a directory that has this subdirectory and no superblock, so it never serves a partial
 //! restore.
 
-use crate::partitions::remote_log;
-use crate::shard::remote_storage::REHEARSAL;
-use crate::shard::store_identity::{Claim, NOTE};
+use broker::offline::{self, Claim, NOTE, REHEARSAL};
 use config::Config;
 use coordinator::LogRecord;
 use model::{
@@ -145,7 +143,7 @@ impl Target {
         epoch: LeaderEpoch,
     ) -> Result<(), StorageError> {
         let log = Log::create(&self.logs, id, LogSettings::default())?;
-        remote_log::install(&log, head, producers, Some(epoch)).await?;
+        offline::install(&log, head, producers, Some(epoch)).await?;
         log.close().await
     }
 

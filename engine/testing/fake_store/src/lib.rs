@@ -7,6 +7,7 @@
 //!   [`FakeStore::serve`]. Its clones share the objects, which outlive a simulated machine.
 //! - In a process test, start a [`FakeThread`] and reach its store with [`FakeThread::with`].
 //! - Configure the client with [`settings`] or [`config`].
+#![forbid(unsafe_code)]
 
 mod fault;
 mod operations;

@@ -1,6 +1,6 @@
 //! A fake store on its own thread with real loopback sockets, for process tests.
 
-use super::state::{FakeStore, settings};
+use crate::state::{FakeStore, settings};
 use runtime::{Io, Runtime, thread, timer};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};

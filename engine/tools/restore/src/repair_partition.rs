@@ -1,11 +1,11 @@
 //! Repairs one partition, completely or not at all: it attaches the objects that the head lacks, and
 //! replaces those that are lost.
 
-use crate::remote_storage::restore::check::check_object;
-use crate::remote_storage::restore::examination::{Examination, text_of};
-use crate::remote_storage::restore::pinning::defaults_of;
-use crate::remote_storage::restore::report::RepairStep;
-use crate::remote_storage::restore::source::Source;
+use crate::check::check_object;
+use crate::examination::{Examination, text_of};
+use crate::pinning::defaults_of;
+use crate::report::RepairStep;
+use crate::source::Source;
 use model::TopicPartition;
 use remote_storage::failure::Failure;
 use remote_storage::{Entry, Head};

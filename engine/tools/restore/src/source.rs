@@ -1,6 +1,6 @@
 //! Finds a cluster in the bucket, and lists its topics and partitions.
 
-use crate::remote_storage::restore::descriptions::Metadata;
+use crate::descriptions::Metadata;
 use config::Config;
 use metadata::remote_storage_settings::STORE_URL;
 use model::limits::PARTITIONS_PER_TOPIC_MAX;

@@ -1,8 +1,8 @@
 //! Fits the committed offsets of the snapshots to the restored partitions. It does no I/O.
 
-use crate::remote_storage::restore::cut::Cut;
-use crate::remote_storage::restore::report::{Loss, RestoreReport};
-use crate::remote_storage::restore::survey::{Extent, Survey};
+use crate::cut::Cut;
+use crate::report::{Loss, RestoreReport};
+use crate::survey::{Extent, Survey};
 use coordinator::{LogRecord, OffsetCommitValue, offset_record, partition_of_name};
 use model::{LeaderEpoch, PartitionIndex, Topic, TopicId, TopicPartition};
 use remote_storage::Layout;

@@ -1,10 +1,10 @@
 //! The restore point (the cut), which is the time as of which a restore keeps transactions, and its
 //! effect on the partitions and the group offsets.
 
-use crate::remote_storage::restore::plan::Plan;
-use crate::remote_storage::restore::report::{Loss, RestoreReport};
-use crate::remote_storage::restore::source::Source;
-use crate::remote_storage::restore::survey::Extent;
+use crate::plan::Plan;
+use crate::report::{Loss, RestoreReport};
+use crate::source::Source;
+use crate::survey::Extent;
 use metadata::topic_settings::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use model::{Topic, TopicPartition};
 use remote_storage::Head;

@@ -1,6 +1,6 @@
 //! `weir serve`: turns the command line into a configuration, and runs the broker.
 
-use crate::readiness;
+use crate::{readiness, usage};
 use broker::server;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
@@ -9,7 +9,7 @@ use config::{
     Config, Environment, Kind, LOG_FORMAT, SETTINGS, Sources, is_known, mounted_config_file,
     parse_log_format,
 };
-use model::text::printable;
+use model::text::{Secrets, printable};
 use std::ffi::OsString;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -48,14 +48,15 @@ fn common_settings() -> String {
     )
 }
 
-pub(crate) fn command() -> Command {
+/// The definition of `weir serve`.
+pub fn command() -> Command {
     with_settings(Command::new("serve").about("Run a broker"))
         .after_help(common_settings())
         .after_long_help("Every setting can also be given in the --config file or with --override.")
 }
 
 /// Adds the arguments that configure a node, which `sources_of` reads.
-pub(crate) fn with_settings(command: Command) -> Command {
+pub fn with_settings(command: Command) -> Command {
     let option = |name: &'static str, value: &'static str, help: &'static str| {
         Arg::new(name).long(name).value_name(value).help(help)
     };
@@ -107,7 +108,7 @@ pub(crate) fn with_settings(command: Command) -> Command {
 
 /// Rewrites the flags of settings that `--help` does not list, such as `--broker.id 1`, as
 /// overrides.
-pub(crate) fn with_kafka_flags(args: Vec<OsString>) -> Vec<OsString> {
+pub fn with_kafka_flags(args: Vec<OsString>) -> Vec<OsString> {
     if args.get(1).is_none_or(|name| name != "serve" && name != "doctor" && name != "remote") {
         return args;
     }
@@ -134,7 +135,19 @@ pub(crate) fn with_kafka_flags(args: Vec<OsString>) -> Vec<OsString> {
     rewritten
 }
 
-pub(crate) fn run(args: &ArgMatches) -> ExitCode {
+/// Runs `weir serve` with these arguments, in a program that has none of the other commands.
+pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
+    let args: Vec<_> = ["weir", "serve"].map(OsString::from).into_iter().chain(args).collect();
+    let secrets = Secrets::of(&args);
+    match Command::new("weir").subcommand(command()).try_get_matches_from(with_kafka_flags(args)) {
+        Ok(matches) => run(matches.subcommand().expect("the arguments name it").1),
+        Err(error) if error.use_stderr() => usage::report(error, &secrets, true),
+        Err(help) => help.exit(),
+    }
+}
+
+/// Runs the broker until it stops. The exit code is 1 if it failed, and 2 for invalid settings.
+pub fn run(args: &ArgMatches) -> ExitCode {
     let sources = sources_of(args);
     let requested = requested_format(args, sources.as_ref().ok());
     let mut config = match sources.and_then(|sources| Config::read(&sources)) {
@@ -185,7 +198,7 @@ fn fail(code: u8, format: Format, why: &str) -> ExitCode {
 }
 
 /// Whether the command line has one of the arguments that `with_settings` adds.
-pub(crate) fn has_settings(args: &ArgMatches) -> bool {
+pub fn has_settings(args: &ArgMatches) -> bool {
     let settings = with_settings(Command::new("settings"));
     let is_given = |id: &str| args.value_source(id) == Some(ValueSource::CommandLine);
     settings.get_arguments().any(|argument| is_given(argument.get_id().as_str()))
@@ -209,7 +222,7 @@ fn config_file(args: &ArgMatches) -> Result<Option<&String>, String> {
 }
 
 /// Collects the settings of the arguments that `with_settings` added.
-pub(crate) fn sources_of(args: &ArgMatches) -> Result<Sources, String> {
+pub fn sources_of(args: &ArgMatches) -> Result<Sources, String> {
     let mut sources = Sources::default();
     let join = args.get_one::<String>("join");
     if join.is_some() {
@@ -257,7 +270,7 @@ pub(crate) fn sources_of(args: &ArgMatches) -> Result<Sources, String> {
 
 /// Returns a warning that names the `KAFKA_*` settings in the environment if `--from-env` is not
 /// given. Kafka's container images always read such variables, and users expect that here.
-pub(crate) fn unread_environment(args: &ArgMatches) -> Option<String> {
+pub fn unread_environment(args: &ArgMatches) -> Option<String> {
     let is_setting = |variable: &String| {
         let name = variable.strip_prefix("KAFKA_CFG_").or(variable.strip_prefix("KAFKA_"));
         name.is_some_and(|name| is_known(&name.to_ascii_lowercase().replace('_', ".")))

@@ -5,7 +5,7 @@
 //! random challenge text to the bucket, which every running broker copies into the object in which
 //! it reports its upload progress.
 
-use crate::remote_storage::restore::source::Source;
+use crate::source::Source;
 use remote_storage::Identity;
 use remote_storage::cut::{ProgressEntry, question_key, read_progress};
 use remote_storage::failure::Failure;

@@ -1,9 +1,9 @@
 //! Reads everything that a restore depends on, so that it can refuse before it has fenced anything.
 
-use crate::partitions::remote_log;
-use crate::remote_storage::restore::descriptions::add_topic;
-use crate::remote_storage::restore::examination::text_of;
-use crate::remote_storage::restore::source::Source;
+use crate::descriptions::add_topic;
+use crate::examination::text_of;
+use crate::source::Source;
+use broker::offline;
 use metadata::topic_settings::{OFFSETS_TOPIC, is_internal};
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::{Offset, Topic, TopicId, TopicName, TopicPartition};
@@ -109,7 +109,7 @@ impl Extent {
         let extent = Self {
             start: head.start,
             end: head.end,
-            open_transactions: remote_log::open_transactions(&producers, head.end).len(),
+            open_transactions: offline::open_transactions(&producers, head.end).len(),
             has_objects: !head.entries.is_empty(),
             is_closed: head.is_closed,
             leader_epoch: head.last_epoch().map_or(0, |epoch| epoch.0).max(head.writer.epoch.0),

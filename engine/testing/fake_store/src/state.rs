@@ -1,8 +1,8 @@
 //! The contents of the fake store, and the methods with which a test inspects and edits them.
 
-use super::fault::{Fault, Operation, Request};
-use crate::config::StoreConfig;
-use crate::signing::sha256_hex;
+use crate::fault::{Fault, Operation, Request};
+use object_store::StoreConfig;
+use object_store::protocol::sha256_hex;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -45,20 +45,20 @@ pub fn config(address: SocketAddr, prefix: &str) -> StoreConfig {
     config.expect("the prefix is valid").expect("the URL is set")
 }
 
-pub(super) struct Object {
-    pub(super) bytes: Vec<u8>,
-    pub(super) etag: String,
+pub(crate) struct Object {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) etag: String,
 }
 
 #[derive(Default)]
-pub(super) struct State {
-    pub(super) objects: BTreeMap<String, Object>,
-    pub(super) page_keys: Option<usize>,
-    pub(super) connections: u64,
-    pub(super) needs_unquoted_etags: bool,
-    pub(super) needs_encryption: bool,
+pub(crate) struct State {
+    pub(crate) objects: BTreeMap<String, Object>,
+    pub(crate) page_keys: Option<usize>,
+    pub(crate) connections: u64,
+    pub(crate) needs_unquoted_etags: bool,
+    pub(crate) needs_encryption: bool,
     /// The latency of every request while the store serves a benchmark.
-    pub(super) benchmark_latency: Option<Duration>,
+    pub(crate) benchmark_latency: Option<Duration>,
     writes: u64,
     log: VecDeque<Request>,
     counts: BTreeMap<Operation, u64>,
@@ -69,7 +69,7 @@ type Hook = Box<dyn FnMut(&Request) -> Option<Fault>>;
 /// A handle to an in-memory bucket. Creating, inspecting and editing it needs no runtime.
 #[derive(Clone, Default)]
 pub struct FakeStore {
-    pub(super) state: Rc<RefCell<State>>,
+    pub(crate) state: Rc<RefCell<State>>,
     hook: Rc<RefCell<Option<Hook>>>,
 }
 
@@ -172,7 +172,7 @@ impl FakeStore {
     }
 
     /// Logs a request and returns its fault.
-    pub(super) fn admit(&self, request: &Request) -> Option<Fault> {
+    pub(crate) fn admit(&self, request: &Request) -> Option<Fault> {
         {
             let mut state = self.state.borrow_mut();
             *state.counts.entry(request.operation).or_default() += 1;

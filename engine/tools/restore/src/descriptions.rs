@@ -3,7 +3,7 @@
 //! A snapshot that lacks a topic is no record of its deletion: the snapshot may be older than the
 //! topic, or a restore may have skipped the topic. Only `trash/` and `deleted/` record deletions.
 
-use crate::remote_storage::restore::pinning::{defaults_of, pin};
+use crate::pinning::{defaults_of, pin};
 use metadata::topic_settings::is_internal;
 use model::TopicId;
 use remote_storage::concurrent::for_each;

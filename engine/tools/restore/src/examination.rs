@@ -1,6 +1,6 @@
 //! Compares a partition's head with its data objects, while its leader may be changing both.
 
-use crate::remote_storage::restore::source::Source;
+use crate::source::Source;
 use model::{Offset, TopicPartition};
 use object_store::Version;
 use remote_storage::Head;

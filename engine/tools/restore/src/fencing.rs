@@ -5,10 +5,10 @@
 //! compare-and-swap. Every write of the source cluster to the object then fails, including one that
 //! is in flight. A rehearsal of a restore writes the same objects to a store of its own instead.
 
-use crate::partitions::remote_log;
-use crate::remote_storage::restore::cut::Cut;
-use crate::remote_storage::restore::source::Source;
-use crate::remote_storage::restore::survey::Extent;
+use crate::cut::Cut;
+use crate::source::Source;
+use crate::survey::Extent;
+use broker::offline;
 use model::{LeaderEpoch, TopicId, TopicPartition};
 use object_store::{Bucket, ErrorKind};
 use partition::{Aborted, Producers};
@@ -189,7 +189,7 @@ impl<'a> Takeover<'a> {
             (extent, producers) = Extent::read(&self.archive, id, &head).await?;
             extent.after_cut = after_cut;
         }
-        let open = remote_log::open_transactions(&producers, head.end);
+        let open = offline::open_transactions(&producers, head.end);
         let open: Vec<Aborted> = open.into_iter().map(|(_, aborted)| aborted).collect();
         if open.iter().any(|aborted| !head.aborted.contains(aborted)) {
             let abort = |head: &mut Head| {

@@ -1,15 +1,15 @@
 //! The steps of a restore from the bucket: read the source cluster's state, fence that cluster, and
 //! write the restored broker's data directory.
 
-use crate::remote_storage::restore::cut::Cut;
-use crate::remote_storage::restore::fencing::Takeover;
-use crate::remote_storage::restore::group_offsets::{self, Coordinator};
-use crate::remote_storage::restore::liveness;
-use crate::remote_storage::restore::plan::Plan;
-use crate::remote_storage::restore::report::{Loss, RestoreReport, RestoredPartition};
-use crate::remote_storage::restore::source::{Source, open_bucket};
-use crate::remote_storage::restore::survey::{CONCURRENCY, Extent, Survey};
-use crate::remote_storage::restore::target::{self, Target};
+use crate::cut::Cut;
+use crate::fencing::Takeover;
+use crate::group_offsets::{self, Coordinator};
+use crate::liveness;
+use crate::plan::Plan;
+use crate::report::{Loss, RestoreReport, RestoredPartition};
+use crate::source::{Source, open_bucket};
+use crate::survey::{CONCURRENCY, Extent, Survey};
+use crate::target::{self, Target};
 use config::Config;
 use metadata::topic_settings::is_internal;
 use model::{Offset, TopicPartition};
