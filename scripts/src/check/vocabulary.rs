@@ -1,5 +1,5 @@
-//! Finds words in pages, messages, comments and test names that the glossary in CONTRIBUTING.md
-//! replaces.
+//! Finds words in pages, messages, comments, test names and mutant names that the glossary in
+//! CONTRIBUTING.md replaces.
 
 use crate::check::structure::is_test;
 use regex_lite::Regex;
@@ -9,6 +9,13 @@ use syn::visit::{self, Visit};
 const REJECTED: &str = "rot|rotted|rotten|damaged|anew|whoever|somebody|nobody|copiers?|mends?|mended|\
                         rights|rigs?|so long|so many|for good|logged in as|logs? in as|give up|given up|\
                         node of its own";
+/// Words that prose may use in another sense, but that are never right in the name of a mutant.
+/// "Cut", "copy" and "member" are missing, because each also is one of Weir's or Kafka's terms.
+const REJECTED_IN_NAMES: &str = "who|whom|anyone|anybody|everyone|everybody|someone|(?:un)?ask(?:s|ed|ing)?|\
+    answer(?:s|ed|ing)?|tell(?:s|ing)?|told|obey(?:s|ed|ing)?|doors?|twins?|judg(?:es?|ed|ing)|\
+    troubles?|rooms?|rots|rotting|damag(?:es?|ing)|mending|silent|lack(?:s|ed|ing)?|mak(?:es?|ing)|\
+    made|beg[aiu]n|begins|giv(?:es|ing) up|gave up|cuts? off|ha(?:s|ve) a vote|\
+    on (?:its|their) way";
 /// Keys and values of published JSON, which must not change.
 const PUBLISHED: [&str; 4] =
     ["damaged", "damaged batch", "damaged record", "RECORDS LOST, REPEATED, REORDERED OR DAMAGED"];
@@ -33,6 +40,15 @@ pub(crate) fn in_page(page: &str) -> Vec<String> {
         .filter(|section| !section.starts_with("Glossary\n"))
         .flat_map(in_text)
         .collect()
+}
+
+/// The rejected words in the name of a mutant.
+pub(crate) fn in_mutant_name(name: &str) -> Vec<&str> {
+    static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(&format!(r"(?i)\b(?:{REJECTED}|{REJECTED_IN_NAMES})\b"))
+            .expect("the pattern is valid")
+    });
+    PATTERN.find_iter(name).map(|found| found.as_str()).collect()
 }
 
 /// The rejected words in the string literals and clap help of a file, without tests and assertions.
@@ -134,6 +150,14 @@ impl Visit<'_> for Messages {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn mutant_names_may_not_use_words_that_prose_may_use() {
+        let name = "who asks is told of rot";
+        assert_eq!(in_mutant_name(name), ["who", "asks", "told", "rot"]);
+        assert_eq!(in_page(name), ["rot"]);
+        assert!(in_mutant_name("a member whose task rotates keeps the whole cut").is_empty());
+    }
 
     #[test]
     fn rejected_words_are_found_in_comments_and_test_names_but_not_in_code() {
