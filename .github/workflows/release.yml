@@ -23,8 +23,9 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     container:
+      # The Rust version is that of check.yml.
       # The programs need the glibc that they were built with, and the image takes its libraries from here.
-      image: rust:1-bookworm
+      image: rust:1.95.0-bookworm
       # The tests create namespaces and cgroups, and an overlay that cannot keep its changes on another overlay.
       options: --privileged --init --volume /tmp
     steps:
@@ -42,6 +43,7 @@ jobs:
           fi
       - name: Install the tools of the tests
         run: |
+          rustup component add clippy rustfmt
           apt-get update
           apt-get install --yes --no-install-recommends \
             curl default-jre-headless dpkg-dev iproute2 kcat openssl procps python3-venv systemd

@@ -143,17 +143,18 @@ fn of_suite(suite: &str) -> Vec<Tool> {
 /// Returns the tools to install for `cargo xtask check` itself, and for each subcommand that it
 /// runs.
 fn of_check(options: &check::Options) -> Vec<Tool> {
-    let mut tools = vec![tool(crates::of_checkout)];
-    tools.extend(options.lints().then(|| tool(python_lint::install)));
-    tools.extend(options.lints().then(|| tool(javascript_lint::install)));
-    for line in options.verbs() {
-        let parsed = Xtask::parse_from(["xtask"].iter().chain(line));
-        tools.extend(of(&parsed.verb).into_iter().flatten());
-    }
-    // Install the Debian packages first, because other installers may need them, such as npm.
-    let system = options.runs_all_tests().then(|| tool(debian::of_tests));
+    let options = options.clone();
     vec![tool(move || {
-        install::all(system.as_slice());
+        // The Debian packages come first, because other installers need them, such as npm, and
+        // because they decide which subcommands can run.
+        install::all(options.runs_all_tests().then(|| tool(debian::of_tests)).as_slice());
+        let mut tools = vec![tool(crates::of_checkout)];
+        tools.extend(options.lints().then(|| tool(python_lint::install)));
+        tools.extend(options.lints().then(|| tool(javascript_lint::install)));
+        for line in options.verbs() {
+            let parsed = Xtask::parse_from(["xtask"].iter().chain(line));
+            tools.extend(of(&parsed.verb).into_iter().flatten());
+        }
         install::all(&tools);
         Ok(())
     })]
@@ -173,6 +174,33 @@ mod tests {
                 let parsed = Xtask::try_parse_from(["xtask"].iter().chain(line));
                 assert!(parsed.is_ok_and(|parsed| of(&parsed.verb).is_some()), "{line:?}");
             }
+        }
+    }
+
+    /// The subcommands that check nothing: they build, measure or wrap another command.
+    const NOT_CHECKS: [&str; 6] =
+        ["deny-io-uring", "dist", "image-licences", "isolated", "profile", "results"];
+    /// The subcommands whose tests run without that subcommand: `check` calls `tidy` and `mutants`,
+    /// its part `seeds` runs the tests of `sim`, and `install-test` those of `deb-test`.
+    const RUN_INDIRECTLY: [&str; 4] = ["tidy", "mutants", "sim", "deb-test"];
+
+    #[test]
+    fn every_subcommand_that_checks_something_is_scheduled() {
+        let scheduled = check::scheduled_verbs();
+        for verb in <Xtask as clap::CommandFactory>::command().get_subcommands() {
+            let name = verb.get_name();
+            let is_run = name == "check" || scheduled.iter().any(|line| line[0] == name);
+            let is_exempt = NOT_CHECKS.contains(&name) || RUN_INDIRECTLY.contains(&name);
+            assert!(is_run != is_exempt, "`{name}` must be either in a check or in a list above");
+        }
+        for guard in ["limits", "wide", "--instructions", "--compare"] {
+            assert!(scheduled.iter().any(|line| line.starts_with(&["bench", guard])), "{guard}");
+        }
+        for proof in crate::bench::regressions::proof::CHECKS {
+            assert!(scheduled.contains(&&["bench", "--prove", proof][..]), "{proof}");
+        }
+        for line in scheduled {
+            assert!(Xtask::try_parse_from(["xtask"].iter().chain(line)).is_ok(), "{line:?}");
         }
     }
 }

@@ -4,6 +4,7 @@ use crate::bench::regressions::proof;
 use crate::bench::results::publish;
 use crate::bench::{profile, scenarios};
 use crate::check::{self, mutants};
+use crate::compat::operations::LAST_RELEASE;
 use crate::compat::suites;
 use clap::{Parser, Subcommand};
 use std::ffi::OsString;
@@ -35,7 +36,7 @@ pub(crate) enum Verb {
     },
     /// Print the third-party licences that the container image includes
     ImageLicences,
-    /// Run the Helm chart, its runbooks and its upgrades on a single-node Kubernetes (needs root and cgroup v1)
+    /// Run the Helm chart, its runbooks and its upgrades on a single-node Kubernetes (needs root)
     Kubernetes {
         /// Only the scenarios whose names contain this
         #[arg(default_value = "")]
@@ -231,7 +232,7 @@ pub(crate) enum Verb {
         #[arg(default_value = "")]
         only: String,
         /// The most seeds to try for each mutant
-        #[arg(long, default_value_t = 1000)]
+        #[arg(long, default_value_t = mutants::RUNS)]
         runs: u64,
         /// Write the seeds that caught them into the list
         #[arg(long)]
@@ -255,8 +256,8 @@ pub(crate) enum Verb {
         /// Write the current counts as the new baseline
         #[arg(long)]
         update: bool,
-        /// Compare the times of the hot paths with another commit, and fail if one is clearly slower
-        #[arg(long, value_name = "COMMIT")]
+        /// Compare the times of the hot paths with the last release or this commit, and fail if one is clearly slower
+        #[arg(long, value_name = "COMMIT", num_args = 0..=1, default_missing_value = LAST_RELEASE)]
         compare: Option<String>,
         /// Verify that these checks pass unchanged code and detect benches/slow_downs.toml [default: all]
         #[arg(long, value_name = "CHECK", num_args = 0.., value_parser = proof::CHECKS)]

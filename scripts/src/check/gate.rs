@@ -1,7 +1,7 @@
 //! Runs `cargo xtask check --quick`, and the gate: the default `cargo xtask check`, which every
 //! change must pass.
 
-use crate::check::jobs::{Job, run_all};
+use crate::check::jobs::{BUILD_HANG_LIMIT, Job, run_all, run_shown};
 use crate::check::report::{Budgets, Report};
 use crate::check::test_plan::{self, Group, Test, Tier};
 use crate::check::{javascript_lint, python_lint, tidy};
@@ -83,7 +83,7 @@ pub(crate) fn run(without_compat: bool) -> Done {
         run_step(&mut report, "clippy", &[clippy(have_comparators_changed())], 1);
     }
     if !report.has_failures() {
-        report.step("cargo test", |_| steps::run("cargo", &["test"]));
+        report.step("cargo test", |_| run_shown("cargo", &["test"], BUILD_HANG_LIMIT));
     }
     let Some(tests) = build_unless_failed(&mut report) else { return report.finish() };
     let jobs_of = |group: Group| {

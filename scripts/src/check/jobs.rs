@@ -1,7 +1,7 @@
-//! Runs commands in parallel, each with a time limit and its output in a log file.
+//! Runs commands in parallel, each with a hang limit and its output in a log file.
 
 use crate::support::seccomp;
-use crate::support::steps::{self, top};
+use crate::support::steps::{self, Done, NOTHING_CHECKED, top};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -9,10 +9,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use testkit::Command;
 
-/// A job that runs for this long is considered hung. No job is expected to come close to it.
-const HUNG_AFTER: Duration = Duration::from_secs(20 * 60);
+/// The hang limit of a job that sets no other. No job is expected to come close to its limit.
+pub(crate) const HANG_LIMIT: Duration = Duration::from_secs(20 * 60);
+/// The hang limit of a command that may compile the workspace from scratch.
+pub(crate) const BUILD_HANG_LIMIT: Duration = Duration::from_secs(60 * 60);
+/// The hang limit of the long check's subcommands and of its longest tests.
+pub(crate) const LONG_HANG_LIMIT: Duration = Duration::from_secs(120 * 60);
 /// Jobs that take longer are printed with their time.
 const SLOW: Duration = Duration::from_secs(20);
+/// Lines of a failed job's output that a report repeats.
+const TAIL_LINES: usize = 60;
 /// A test or a step prints this, followed by the reason, for each part that it cannot run.
 const SKIP_MARKER: &str = "skipped: ";
 
@@ -24,7 +30,9 @@ pub(crate) struct Job {
     env: Vec<(&'static str, String)>,
     dir: PathBuf,
     denies_io_uring: bool,
+    /// The job does not start after this time.
     deadline: Option<Instant>,
+    hang_limit: Duration,
     /// The command line that a developer types for this job, if it is not the program itself.
     repeated_by: Option<String>,
 }
@@ -34,16 +42,31 @@ pub(crate) struct Job {
 pub(crate) enum Status {
     Passed,
     Failed(String),
-    /// The job was stopped because its time budget ran out. That is not a failure.
+    /// The job was killed at this hang limit, which is a failure.
+    Hung(Duration),
+    /// The job did not start, because the time budget had run out.
     OutOfBudget,
-    /// A test called `testkit::unavailable`, because it lacks a tool or a privilege.
+    /// The job checked nothing, because it lacks a tool or a privilege. A test reports this with
+    /// `testkit::unavailable`, and a subcommand with `steps::skip_all`.
     Unavailable,
+}
+
+impl Status {
+    /// The cause, if the job has failed or hung.
+    pub(crate) fn failure(&self) -> Option<String> {
+        match self {
+            Self::Failed(why) => Some(why.clone()),
+            Self::Hung(limit) => Some(format!("hung, and was killed after {} s", limit.as_secs())),
+            Self::Passed | Self::OutOfBudget | Self::Unavailable => None,
+        }
+    }
 }
 
 /// A job that has ended.
 pub(crate) struct Finished {
     pub(crate) name: String,
     pub(crate) status: Status,
+    pub(crate) elapsed: Duration,
     pub(crate) output: String,
     pub(crate) log: PathBuf,
     /// The command line that runs the job again.
@@ -54,6 +77,13 @@ impl Finished {
     /// The reasons that the job gave for skipping parts of its work.
     pub(crate) fn skips(&self) -> Vec<&str> {
         self.output.lines().filter_map(skip_reason).collect()
+    }
+
+    /// The last lines of the output, and the path of the log file.
+    pub(crate) fn tail(&self) -> String {
+        let lines: Vec<&str> = self.output.lines().collect();
+        let tail = lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n");
+        format!("{tail}\nfull output: {}", self.log.display())
     }
 }
 
@@ -92,6 +122,7 @@ impl Job {
             dir: top(),
             denies_io_uring: false,
             deadline: None,
+            hang_limit: HANG_LIMIT,
             repeated_by: None,
         }
     }
@@ -145,37 +176,50 @@ impl Job {
         self
     }
 
-    /// Stops the job at `deadline` without failing it. It does not start after the deadline.
-    pub(crate) fn until(self, deadline: Instant) -> Self {
+    /// Skips the job unless it starts before `deadline`. A job that has started is never stopped
+    /// by the deadline, because that would report a hang as a skip.
+    pub(crate) fn starting_before(self, deadline: Instant) -> Self {
         Self { deadline: Some(deadline), ..self }
     }
 
-    /// Runs the job to its end.
+    pub(crate) fn hang_limit(self, hang_limit: Duration) -> Self {
+        Self { hang_limit, ..self }
+    }
+
+    /// Runs the job to its end, and prints its result if it has failed or was slow.
     pub(crate) fn run(&self) -> Finished {
+        let finished = self.run_quietly();
+        let Finished { status, elapsed, .. } = &finished;
+        if *elapsed >= SLOW || status.failure().is_some() {
+            let word = match status {
+                Status::Passed => "passed",
+                Status::Failed(_) | Status::Hung(_) => "FAILED",
+                Status::OutOfBudget | Status::Unavailable => "ignored",
+            };
+            println!("    {word} in {:.0} s: {}", elapsed.as_secs_f64(), self.name);
+        }
+        finished
+    }
+
+    /// Runs the job to its end.
+    pub(crate) fn run_quietly(&self) -> Finished {
         let safe = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
         let file: String = self.name.chars().map(safe).take(240).collect();
         let log = logs().join(file + ".log");
         let started = Instant::now();
-        let status = match self.deadline {
-            Some(deadline) if deadline <= started => Status::OutOfBudget,
-            _ => self.spawn(&log).map_or_else(Status::Failed, |child| self.wait(child)),
+        let (status, output) = if self.deadline.is_some_and(|deadline| deadline <= started) {
+            (Status::OutOfBudget, Vec::new())
+        } else {
+            let status = self.spawn(&log).map(|child| wait(child, self.hang_limit));
+            (status.unwrap_or_else(Status::Failed), std::fs::read(&log).unwrap_or_default())
         };
-        let elapsed = started.elapsed();
-        let output = String::from_utf8_lossy(&std::fs::read(&log).unwrap_or_default()).into_owned();
+        let (elapsed, output) = (started.elapsed(), String::from_utf8_lossy(&output).into_owned());
         let status = match status {
             Status::Failed(_) if is_unavailable(&output) => Status::Unavailable,
+            Status::Passed if output.lines().last() == Some(NOTHING_CHECKED) => Status::Unavailable,
             status => status,
         };
-        if elapsed >= SLOW || matches!(status, Status::Failed(_)) {
-            let word = match status {
-                Status::Passed => "passed",
-                Status::Failed(_) => "FAILED",
-                Status::OutOfBudget => "stopped",
-                Status::Unavailable => "ignored",
-            };
-            println!("    {word} in {:.0} s: {}", elapsed.as_secs_f64(), self.name);
-        }
-        Finished { name: self.name.clone(), status, output, log, repeat: self.repeat() }
+        Finished { name: self.name.clone(), status, elapsed, output, log, repeat: self.repeat() }
     }
 
     /// Starts the job's command with its output in the file `log`. A pipe is not used, because a
@@ -192,27 +236,32 @@ impl Job {
             false => command.spawn().map_err(|e| format!("{}: {e}", self.program.display())),
         }
     }
+}
 
-    fn wait(&self, mut child: Child) -> Status {
-        let started = Instant::now();
-        while Instant::now() < self.deadline.unwrap_or(started + HUNG_AFTER) {
-            match child.try_wait() {
-                Ok(Some(status)) if status.success() => return Status::Passed,
-                Ok(Some(status)) => return Status::Failed(status.to_string()),
-                Ok(None) => {}
-                Err(error) => return Status::Failed(error.to_string()),
-            }
-            // Most unit tests end within milliseconds.
-            let pause = started.elapsed() / 8;
-            std::thread::sleep(pause.clamp(Duration::from_micros(500), Duration::from_millis(50)));
+/// Runs a command at the top of the checkout with its output on the terminal, and fails if it hangs.
+pub(crate) fn run_shown(program: &str, args: &[&str], hang_limit: Duration) -> Done {
+    let child = Command::new(program).args(args).current_dir(top()).stdin(Stdio::null()).spawn();
+    let child = child.map_err(|error| format!("{program}: {error}"))?;
+    wait(child, hang_limit).failure().map_or(Ok(()), Err)
+}
+
+fn wait(mut child: Child, hang_limit: Duration) -> Status {
+    let started = Instant::now();
+    loop {
+        match child.try_wait() {
+            Ok(Some(status)) if status.success() => return Status::Passed,
+            Ok(Some(status)) => return Status::Failed(status.to_string()),
+            Ok(None) if started.elapsed() >= hang_limit => break,
+            Ok(None) => {}
+            Err(error) => return Status::Failed(error.to_string()),
         }
-        kill_tree(child.id());
-        let _ = child.wait();
-        match self.deadline {
-            Some(_) => Status::OutOfBudget,
-            None => Status::Failed(format!("still running after {HUNG_AFTER:?}")),
-        }
+        // Most unit tests end within milliseconds.
+        let pause = started.elapsed() / 8;
+        std::thread::sleep(pause.clamp(Duration::from_micros(500), Duration::from_millis(50)));
     }
+    kill_tree(child.id());
+    let _ = child.wait();
+    Status::Hung(hang_limit)
 }
 
 /// The directory of the log files.
@@ -302,11 +351,40 @@ mod tests {
     }
 
     #[test]
+    fn subcommand_is_unavailable_only_if_it_skips_all_of_its_tests() {
+        let all = shell("skips all", &format!("echo 'skipped: root'; echo '{NOTHING_CHECKED}'"));
+        assert_eq!(all.run().status, Status::Unavailable);
+        assert_eq!(shell("skips one", "echo 'skipped: root'").run().status, Status::Passed);
+    }
+
+    #[test]
+    fn hang_fails_however_much_of_the_budget_is_left() {
+        let limit = Duration::from_millis(10);
+        let job = shell("hangs", "exec sleep 600").starting_before(Instant::now() + HANG_LIMIT);
+        assert_eq!(job.hang_limit(limit).run().status, Status::Hung(limit));
+        assert!(run_shown("sleep", &["600"], limit).unwrap_err().starts_with("hung"));
+        assert_eq!(run_shown("true", &[], HANG_LIMIT), Ok(()));
+    }
+
+    #[test]
+    fn budget_prevents_a_start_but_does_not_stop_a_job() {
+        let late = shell("late", "exit 1").starting_before(Instant::now());
+        assert_eq!(late.run().status, Status::OutOfBudget);
+        // The budget doubles until the job starts, so a stalled machine only repeats the attempt.
+        let attempt = |ms: u64| {
+            let job = shell("outlasts its budget", &format!("sleep {}e-3; exit 1", 2 * ms));
+            job.starting_before(Instant::now() + Duration::from_millis(ms)).run().status
+        };
+        let mut statuses = (5..12).map(|power| attempt(1 << power));
+        assert!(statuses.any(|status| matches!(status, Status::Failed(_))));
+    }
+
+    #[test]
     #[ignore = "uses real time: cargo xtask check"]
-    fn a_job_that_exceeds_its_budget_is_stopped_with_its_children() {
-        let deadline = Instant::now() + Duration::from_secs(2);
-        let finished = shell("budget", "sleep 600 & echo $!; wait").until(deadline).run();
-        assert_eq!(finished.status, Status::OutOfBudget);
+    fn hung_job_is_killed_with_its_children() {
+        let limit = Duration::from_secs(2);
+        let finished = shell("children", "sleep 600 & echo $!; wait").hang_limit(limit).run();
+        assert_eq!(finished.status, Status::Hung(limit));
         let is_gone = || {
             let stat = std::fs::read_to_string(format!("/proc/{}/stat", finished.output.trim()));
             std::thread::sleep(Duration::from_millis(10));

@@ -1,12 +1,13 @@
 //! `cargo xtask check --long`: the expensive tests, divided into parts that can be selected, and
-//! bounded by a time budget.
+//! a time budget after which no job starts.
 
 use crate::check::gate::{self, cores, prebuilt, run_step};
-use crate::check::jobs::{Job, run_all};
+use crate::check::jobs::{HANG_LIMIT, Job, LONG_HANG_LIMIT, run_all};
+use crate::check::mutants;
 use crate::check::report::Report;
 use crate::check::test_plan::{self, Group, Test, Tier};
 use crate::compat::operations::LAST_RELEASE;
-use crate::support::steps::{Done, works};
+use crate::support::steps::{self, Done, is_ci, works};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// A part of the long check.
@@ -30,6 +31,14 @@ pub(crate) enum Part {
     Kubernetes,
     /// Tiered storage on a real S3 server, through crashes and a restore
     Tiered,
+    /// Kills, power cuts, network partitions and disk faults under load, on real processes
+    Chaos,
+    /// Hostile and stalled clients, and the sizes that the manual states, on a release build
+    Limits,
+    /// An hour of mixed load, in which memory and open files must not grow
+    Soak,
+    /// Deliberate slow-downs, which the regression checks must detect
+    SlowDowns,
     /// Criterion against the last release, and clippy on the comparators
     Criterion,
     /// Apache Kafka as a peer, its Java clients and its tools
@@ -51,7 +60,7 @@ pub(crate) enum Part {
 /// One unit of work in a part (a selectable group of tests) of `cargo xtask check --long`.
 #[derive(Clone, Copy)]
 enum Step {
-    /// A subcommand of xtask, and the programs that it needs.
+    /// A subcommand of xtask, and the programs that it needs, or `ROOT`.
     Xtask(&'static [&'static str], &'static [&'static str]),
     Backends,
     PowerCut,
@@ -67,8 +76,34 @@ enum Step {
 /// The number of inputs that each fuzz test generates.
 const FUZZ_RUNS: u32 = 200_000;
 const JAVA: &[&str] = &["java", "mvn"];
+const ROOT: &str = "root";
+
+const JAVA_STEPS: [&[&str]; 16] = [
+    &["compat", "java-groups"],
+    &["compat", "mixed"],
+    &["compat", "tiered"],
+    &["compat", "secure"],
+    &["compat", "oauth"],
+    &["compat", "admission"],
+    &["configurations", "--kafka"],
+    &["differential"],
+    &["balancing", "--kafka"],
+    &["fidelity", "--java"],
+    &["quotas"],
+    &["compat", "controllers"],
+    &["compat", "quorum"],
+    &["compat", "shadow"],
+    &["compat", "java-tools"],
+    &["procedures", "--client", "java"],
+];
 
 impl Part {
+    /// The name in `--parts`.
+    fn name(self) -> String {
+        let value = clap::ValueEnum::to_possible_value(&self);
+        value.expect("no part is hidden").get_name().to_owned()
+    }
+
     fn steps(self) -> Vec<Step> {
         use Step::Xtask;
         match self {
@@ -85,27 +120,29 @@ impl Part {
             Self::Balancing => vec![Xtask(&["balancing"], &["python3"])],
             Self::Kubernetes => vec![Xtask(&["kubernetes"], &["git", "python3", "ip", "openssl"])],
             Self::Tiered => vec![Xtask(&["tiered"], &["python3"])],
+            Self::Chaos => vec![
+                Xtask(&["chaos"], &[ROOT, "python3", "ip"]),
+                Xtask(&["kill"], &[]),
+                Xtask(&["exactly-once"], &["python3"]),
+                Xtask(&["power-cut"], &[ROOT]),
+                Xtask(&["mixed", "--kills", "100"], JAVA),
+            ],
+            Self::Limits => vec![
+                Xtask(&["attack"], &[]),
+                Xtask(&["overload"], &[]),
+                Xtask(&["bench", "limits"], &[]),
+                Xtask(&["bench", "wide"], &[]),
+            ],
+            Self::Soak => vec![Xtask(&["soak"], &[])],
+            Self::SlowDowns => vec![
+                Xtask(&["bench", "--prove", "counts"], &["git"]),
+                Xtask(&["bench", "--prove", "instructions"], &["git"]),
+                Xtask(&["bench", "--prove", "times"], &["git"]),
+            ],
             Self::Criterion => {
                 vec![Xtask(&["bench", "--compare", LAST_RELEASE], &["git"]), Step::Comparators]
             }
-            Self::Java => vec![
-                Xtask(&["compat", "java-groups"], JAVA),
-                Xtask(&["compat", "mixed"], JAVA),
-                Xtask(&["compat", "tiered"], JAVA),
-                Xtask(&["compat", "secure"], JAVA),
-                Xtask(&["compat", "oauth"], JAVA),
-                Xtask(&["compat", "admission"], JAVA),
-                Xtask(&["configurations", "--kafka"], JAVA),
-                Xtask(&["differential"], JAVA),
-                Xtask(&["balancing", "--kafka"], JAVA),
-                Xtask(&["fidelity", "--java"], JAVA),
-                Xtask(&["quotas"], JAVA),
-                Xtask(&["compat", "controllers"], JAVA),
-                Xtask(&["compat", "quorum"], JAVA),
-                Xtask(&["compat", "shadow"], JAVA),
-                Xtask(&["compat", "java-tools"], JAVA),
-                Xtask(&["procedures", "--client", "java"], JAVA),
-            ],
+            Self::Java => JAVA_STEPS.map(|args| Xtask(args, JAVA)).to_vec(),
             Self::Suites => vec![
                 Xtask(&["compat", "librdkafka"], &["make"]),
                 Xtask(&["compat", "librdkafka-consumer"], &["make"]),
@@ -139,25 +176,23 @@ pub(crate) fn parse_budget(text: &str) -> Result<Duration, String> {
 
 /// The steps of all parts, one of each part in turn, so that a short budget still reaches every
 /// part. Each part starts at a step that depends on `seed`, so repeated runs reach every step.
-fn schedule(parts: &[Part], seed: u64) -> Vec<Step> {
+fn schedule(parts: &[Part], seed: u64) -> Vec<(Part, Step)> {
     let mut steps = Vec::new();
     for part in parts {
         let mut own = part.steps();
         let first = seed as usize % own.len();
         own.rotate_left(first);
-        steps.extend(own.into_iter().enumerate());
+        steps.extend(own.into_iter().map(|step| (*part, step)).enumerate());
     }
     steps.sort_by_key(|(round, _)| *round);
     steps.into_iter().map(|(_, step)| step).collect()
 }
 
 /// Returns the xtask subcommands, with their arguments, that these parts of the long check run. A
-/// subcommand is left out if a program that it needs is not installed.
-pub(crate) fn verbs(parts: &[Part]) -> Vec<&'static [&'static str]> {
+/// subcommand is left out if `has` is false for one of its needs.
+pub(crate) fn verbs(parts: &[Part], has: fn(&str) -> bool) -> Vec<&'static [&'static str]> {
     let verb = |step| match step {
-        Step::Xtask(args, needs) => {
-            needs.iter().all(|program| is_installed(program)).then_some(args)
-        }
+        Step::Xtask(args, needs) => needs.iter().all(|need| has(need)).then_some(args),
         Step::Backends => Some(&["compat"][..]),
         Step::PowerCut
         | Step::Timing
@@ -178,54 +213,66 @@ pub(crate) fn run(parts: &[Part], budget: Duration, mutants: Option<&str>) -> Do
     let Some(tests) = gate::build_unless_failed(&mut report) else { return report.finish() };
     let seed = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let deadline = Instant::now() + budget;
-    for step in schedule(parts, seed) {
+    for (part, step) in schedule(parts, seed) {
         let left = deadline.saturating_duration_since(Instant::now());
         // Mutation tests and simulator seeds could run forever, so each gets an equal time share.
         let share = left.min(budget / parts.len() as u32);
-        match step {
-            Step::Xtask(args, needs) => match needs.iter().find(|program| !is_installed(program)) {
-                Some(program) => report.skip(format!("{}: {program} is missing", args.join(" "))),
-                None => run_within(&mut report, prebuilt(args), left),
+        report.in_part(&part.name(), |report| match step {
+            Step::Xtask(args, needs) => match needs.iter().find(|need| !is_available(need)) {
+                Some(need) => report.skip(format!("{}: it needs {need}", args.join(" "))),
+                None => run_long_job(report, prebuilt(args), deadline),
             },
-            Step::Backends => run_on_both_backends(&mut report, &tests, deadline),
-            Step::PowerCut => run_tier(&mut report, &tests, Tier::PowerCut, cores(), deadline),
-            Step::Timing => run_tier(&mut report, &tests, Tier::Timing, cores(), deadline),
-            Step::Loadgen => run_tier(&mut report, &tests, Tier::Loadgen, 1, deadline),
-            Step::Simulations => {
-                run_tier(&mut report, &tests, Tier::Simulations, cores(), deadline)
-            }
-            Step::Comparators => run_within(&mut report, gate::clippy(true), left),
-            Step::Fuzz => run_fuzz_tests(&mut report, &tests, seed, deadline),
-            Step::Mutants => {
-                let seconds = format!("{}s", share.as_secs().max(1));
-                let args = ["mutants", mutants.unwrap_or_default(), "--budget", &seconds];
-                let mut job = Job::xtask(&args);
-                job.name = "mutants".to_owned();
-                // The mutation run stops by itself, and reports the mutants missed until then.
-                run_within(&mut report, job, left);
-            }
-            Step::Seeds => run_seeds(&mut report, &tests, seed, share),
-        }
+            Step::Backends => run_on_both_backends(report, &tests, deadline),
+            Step::PowerCut => run_tier(report, &tests, Tier::PowerCut, cores(), deadline),
+            Step::Timing => run_tier(report, &tests, Tier::Timing, cores(), deadline),
+            Step::Loadgen => run_tier(report, &tests, Tier::Loadgen, 1, deadline),
+            Step::Simulations => run_tier(report, &tests, Tier::Simulations, cores(), deadline),
+            Step::Comparators => run_long_job(report, gate::clippy(true), deadline),
+            Step::Fuzz => run_fuzz_tests(report, &tests, seed, deadline),
+            Step::Mutants => run_mutants(report, mutants.unwrap_or_default(), share),
+            Step::Seeds => run_seeds(report, &tests, seed, share),
+        });
     }
+    report.record_unchecked_parts(is_ci());
     report.finish()
 }
 
-fn is_installed(program: &str) -> bool {
-    works("sh", &["-c", &format!("command -v {program}")])
+/// Whether this machine has a program or, for `ROOT`, whether the check runs as root.
+pub(crate) fn is_available(need: &str) -> bool {
+    match need {
+        ROOT => steps::output("id", &["-u"]).is_ok_and(|id| id == "0"),
+        program => works("sh", &["-c", &format!("command -v {program}")]),
+    }
 }
 
-fn run_within(report: &mut Report, job: Job, left: Duration) {
-    if left.is_zero() {
-        return report.skip(format!("{}: the time budget ran out", job.name));
-    }
+fn run_long_job(report: &mut Report, job: Job, deadline: Instant) {
     let name = job.name.clone();
-    run_step(report, &name, &[job.until(Instant::now() + left)], 1);
+    if Instant::now() >= deadline {
+        return report.skip(format!("{name}: the time budget ran out"));
+    }
+    run_step(report, &name, &[job.hang_limit(LONG_HANG_LIMIT)], 1);
 }
 
 fn run_tier(report: &mut Report, tests: &[Test], tier: Tier, width: usize, deadline: Instant) {
-    let own = tests.iter().filter(|test| test.tier == tier);
-    let jobs: Vec<Job> = own.map(|test| test.job().until(deadline)).collect();
+    // One such test runs all seeds of a simulation, or all crash images of a file system.
+    let is_long = matches!(tier, Tier::Simulations | Tier::PowerCut);
+    let limit = if is_long { LONG_HANG_LIMIT } else { HANG_LIMIT };
+    let job = |test: &Test| test.job().hang_limit(limit).starting_before(deadline);
+    let jobs: Vec<Job> = tests.iter().filter(|test| test.tier == tier).map(job).collect();
     run_step(report, &format!("{tier:?} tests").to_lowercase(), &jobs, width);
+}
+
+/// The mutants run in this process, because each of their commands has its own hang limit.
+fn run_mutants(report: &mut Report, only: &str, share: Duration) {
+    if share.is_zero() {
+        return report.skip("mutants: the time budget ran out".to_owned());
+    }
+    report.step("mutants", |report| {
+        let tally = mutants::check(only, mutants::RUNS, false, Some(share))?;
+        report.pass(tally.caught);
+        tally.skip_reason().into_iter().for_each(|reason| report.skip(reason));
+        tally.result()
+    });
 }
 
 fn run_on_both_backends(report: &mut Report, tests: &[Test], deadline: Instant) {
@@ -237,20 +284,21 @@ fn run_on_both_backends(report: &mut Report, tests: &[Test], deadline: Instant) 
     ] {
         let chosen = || tests.iter().filter(|test| test.group() == group && test.does_io());
         let jobs = gate::epoll_jobs(report, chosen()).into_iter().chain(chosen().map(Test::job));
-        let jobs: Vec<Job> = jobs.map(|job| job.until(deadline)).collect();
+        let jobs: Vec<Job> = jobs.map(|job| job.starting_before(deadline)).collect();
         run_step(report, &format!("{name} on both back ends"), &jobs, width);
     }
     let as_cluster = tests.iter().filter_map(Test::job_as_cluster_of_one);
-    let jobs: Vec<Job> = as_cluster.map(|job| job.until(deadline)).collect();
+    let jobs: Vec<Job> = as_cluster.map(|job| job.starting_before(deadline)).collect();
     run_step(report, "responses of a cluster of one", &jobs, 2 * cores());
-    let left = deadline.saturating_duration_since(Instant::now());
-    run_within(report, prebuilt(&["compat"]).without_io_uring(), left);
+    run_long_job(report, prebuilt(&["compat"]).without_io_uring(), deadline);
 }
 
 fn run_fuzz_tests(report: &mut Report, tests: &[Test], seed: u64, deadline: Instant) {
     let job = |test: &Test| {
         let job = test.job().env("WEIR_SEED", seed).env("WEIR_FUZZ_RUNS", FUZZ_RUNS);
-        job.labelled(&format!("WEIR_SEED={seed}")).until(deadline)
+        job.labelled(&format!("WEIR_SEED={seed}"))
+            .hang_limit(LONG_HANG_LIMIT)
+            .starting_before(deadline)
     };
     let jobs: Vec<Job> = tests.iter().filter(|test| test.is_fuzz()).map(job).collect();
     if jobs.is_empty() {
@@ -292,7 +340,7 @@ mod tests {
     fn long_check_schedules_one_step_of_every_part_before_any_second_step() {
         for seed in 0..10 {
             let steps = schedule(&[Part::Java, Part::Suites, Part::Seeds], seed);
-            assert!(matches!(steps[2], Step::Seeds));
+            assert!(matches!(steps[2], (Part::Seeds, Step::Seeds)));
             assert_eq!(steps.len(), Part::Java.steps().len() + Part::Suites.steps().len() + 1);
         }
     }
@@ -303,7 +351,47 @@ mod tests {
         for suite in crate::compat::suites::SUITES {
             let runs_it =
                 |step: &Step| matches!(step, Step::Xtask(["compat", name], _) if *name == suite);
-            assert!(steps.iter().any(runs_it), "{suite}");
+            assert!(steps.iter().map(|(_, step)| step).any(runs_it), "{suite}");
         }
+    }
+
+    fn workflow(name: &str) -> String {
+        steps::read(&steps::top().join(".github/workflows").join(name)).unwrap()
+    }
+
+    /// The text after `key` in each line that has it, up to `end`.
+    fn values<'t>(text: &'t str, key: &str, end: char) -> Vec<&'t str> {
+        text.lines().filter_map(|line| line.split_once(key)?.1.split(end).next()).collect()
+    }
+
+    #[test]
+    fn nightly_workflow_runs_every_part_once() {
+        let workflow = workflow("check.yml");
+        let entries = values(&workflow, "{parts: \"", '"');
+        let mut nightly: Vec<&str> = entries.iter().flat_map(|entry| entry.split(',')).collect();
+        let parts = <Part as clap::ValueEnum>::value_variants();
+        let mut parts: Vec<String> = parts.iter().map(|part| part.name()).collect();
+        nightly.sort_unstable();
+        parts.sort_unstable();
+        assert_eq!(nightly, parts);
+    }
+
+    #[test]
+    fn nightly_timeout_outlasts_a_hang_at_the_end_of_the_budget() {
+        let workflow = workflow("check.yml");
+        let long = workflow.split_once("\n  long:\n").unwrap().1;
+        let timeout = parse_budget(&format!("{}m", values(long, "timeout-minutes: ", ' ')[0]));
+        let budgets = values(long, "budget: ", '}').into_iter();
+        let budget = budgets.map(|budget| parse_budget(budget).unwrap()).max().unwrap();
+        let build = crate::check::jobs::BUILD_HANG_LIMIT;
+        assert!(build + budget + LONG_HANG_LIMIT <= timeout.unwrap());
+    }
+
+    #[test]
+    fn workflows_pin_the_same_rust_version() {
+        let (check, release) = (workflow("check.yml"), workflow("release.yml"));
+        let pinned = values(&check, "RUSTUP_TOOLCHAIN: ", ' ');
+        assert!(matches!(pinned[..], [version] if version.split('.').count() == 3), "{pinned:?}");
+        assert_eq!(values(&release, "image: rust:", '-'), pinned);
     }
 }

@@ -8,6 +8,7 @@ mod gate;
 pub(crate) mod javascript_lint;
 mod jobs;
 mod long;
+mod mutant_verdicts;
 pub(crate) mod mutant_switches;
 pub(crate) mod mutants;
 pub(crate) mod python_lint;
@@ -27,7 +28,7 @@ pub(crate) use long::parse_budget;
 use std::time::Duration;
 
 /// The options of `cargo xtask check`.
-#[derive(clap::Args)]
+#[derive(Clone, clap::Args)]
 pub(crate) struct Options {
     /// Run only the lints, the unit tests and the process-level tests of the main requests
     #[arg(long, conflicts_with_all = ["long", "without_compat"])]
@@ -35,7 +36,7 @@ pub(crate) struct Options {
     /// Run the expensive proofs instead of the gate
     #[arg(long, conflicts_with = "without_compat")]
     long: bool,
-    /// Time that the long check may take after its build, such as 30m or 2h
+    /// Start no job of the long check after this time, such as 30m or 2h; the build does not count
     #[arg(long, requires = "long", default_value = "30m", value_parser = parse_budget)]
     budget: Duration,
     /// Parts of the long check, separated by commas [default: all, or mutants with --mutants]
@@ -61,7 +62,7 @@ impl Options {
     /// The other xtask subcommands that this check runs, with their arguments.
     pub(crate) fn verbs(&self) -> Vec<&'static [&'static str]> {
         match self.long {
-            true => long::verbs(&self.chosen_parts()),
+            true => long::verbs(&self.chosen_parts(), long::is_available),
             false if self.quick => Vec::new(),
             false if self.without_compat => vec![gate::INSTRUCTIONS],
             false => [&gate::CLIENT_VERBS[..], &[gate::INSTRUCTIONS]].concat(),
@@ -74,6 +75,13 @@ impl Options {
         let is_chosen = |part: &Part| parts.is_empty() || parts.contains(part);
         Part::value_variants().iter().copied().filter(is_chosen).collect()
     }
+}
+
+/// The subcommands that the gate and the long check run on a machine that has every tool.
+#[cfg(test)]
+pub(crate) fn scheduled_verbs() -> Vec<&'static [&'static str]> {
+    let long = long::verbs(Part::value_variants(), |_| true);
+    [&gate::CLIENT_VERBS[..], &[gate::INSTRUCTIONS], &long].concat()
 }
 
 pub(crate) fn run(options: &Options) -> Done {

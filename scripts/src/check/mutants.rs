@@ -1,15 +1,15 @@
 //! Removes each safety rule in a copy of the checkout, and requires a simulation or test to fail.
 //! Most mutants share one build and are enabled one at a time.
 
+use crate::check::jobs::{BUILD_HANG_LIMIT, Finished, Job};
 use crate::check::mutant_switches::SWITCH;
+use crate::check::mutant_verdicts::{Catch, Checker, Detector, Runner, Tally, Trial};
+use crate::check::vocabulary;
 use crate::support::source_edits::{self, Edit, copy_checkout};
-use crate::support::steps::rust_files;
-use crate::support::steps::{Done, top};
+use crate::support::steps::{self, Done, rust_files, top};
 use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::time::{Duration, Instant};
-use testkit::Command;
 
 /// The simulations. Each is a test in the package that `package_of` returns.
 pub(crate) const SIMULATIONS: [&str; 12] = [
@@ -46,6 +46,17 @@ struct Mutant {
     by: Option<String>,
 }
 
+impl Mutant {
+    fn detector(&self, runs: u64) -> Detector<'_> {
+        let simulation = &self.simulation;
+        let seeds = |runs| seeds_of(simulation, runs);
+        let (baseline_seeds, seeds) = (seeds(runs.min(BASELINE_RUNS)), seeds(runs));
+        let recorded = self.seed.and_then(|seed| u64::try_from(seed).ok());
+        let simulation = Detector::Simulation { simulation, recorded, baseline_seeds, seeds };
+        self.by.as_deref().map_or(simulation, Detector::Tests)
+    }
+}
+
 /// The name of the test that runs the seeds of a simulation.
 pub(crate) fn main_test(simulation: &str) -> String {
     match simulation {
@@ -56,22 +67,40 @@ pub(crate) fn main_test(simulation: &str) -> String {
 
 const LIST: &str = "engine/testing/sim/mutants.toml";
 
-/// The expected time of one mutant's rebuild and run. A time budget is divided by it to choose the
-/// size of the random sample of mutants.
-const TIME_PER_MUTANT: Duration = Duration::from_secs(20);
+/// The default for the most seeds that are tried for each mutant.
+pub(crate) const RUNS: u64 = 1000;
+/// The most seeds that a simulation runs without a mutant.
+const BASELINE_RUNS: u64 = 50;
+/// The expected time of one mutant's rebuild, baseline and run. A time budget is divided by it to
+/// choose the size of the random sample of mutants.
+const TIME_PER_MUTANT: Duration = Duration::from_secs(30);
 
 /// The place where mutants are compiled: a copy of the checkout and its cargo target directory.
-struct MutantBuild {
+struct MutantBuild<'m> {
     copy: PathBuf,
     target: PathBuf,
-    /// The name of the enabled mutant, or empty for none.
-    switched: String,
+    /// The mutants that have no switch. Each is applied to the source in turn.
+    alone: &'m [&'m Mutant],
+    /// The one of `alone` that the source contains.
+    applied: Option<&'m str>,
+}
+
+/// Runs `check` as a subcommand.
+pub(crate) fn run(only: &str, runs: u64, update: bool, budget: Option<Duration>) -> Done {
+    let tally = check(only, runs, update, budget)?;
+    tally.skip_reason().into_iter().for_each(|reason| println!("    skipped: {reason}"));
+    tally.result()
 }
 
 /// Runs the mutants of the simulation `only`, or those whose name contains one of the texts between
 /// the `|` of `only`, each with at most `runs` seeds. `update` writes the seed that caught each
 /// mutant into the list. With a `budget` and no `only`, a random sample of all mutants runs.
-pub(crate) fn run(only: &str, runs: u64, update: bool, budget: Option<Duration>) -> Done {
+pub(crate) fn check(
+    only: &str,
+    runs: u64,
+    update: bool,
+    budget: Option<Duration>,
+) -> Result<Tally, String> {
     let is_meant = |mutant: &Mutant| {
         only.split('|').any(|only| mutant.simulation == only || mutant.edit.name.contains(only))
     };
@@ -85,80 +114,54 @@ pub(crate) fn run(only: &str, runs: u64, update: bool, budget: Option<Duration>)
         chosen.truncate(budget.as_secs().div_ceil(TIME_PER_MUTANT.as_secs()) as usize);
         println!("    a random sample of {} of {all} mutants", chosen.len());
     }
-    run_chosen(chosen, runs, update, budget.map(|budget| Instant::now() + budget))
+    run_chosen(&chosen, runs, update, budget.map(|budget| Instant::now() + budget))
 }
 
 /// Scales down the number of seeds for simulations whose runs are slower.
 fn seeds_of(simulation: &str, runs: u64) -> u64 {
     match simulation {
         "compaction" | "disks" => runs.div_ceil(10),
-        rig if BROKER_SIMULATIONS.contains(&rig) => runs.div_ceil(4),
+        _ if BROKER_SIMULATIONS.contains(&simulation) => runs.div_ceil(4),
         _ => runs,
     }
 }
 
-fn run_chosen(chosen: Vec<Mutant>, runs: u64, update: bool, deadline: Option<Instant>) -> Done {
-    let text =
-        std::fs::read_to_string(top().join(LIST)).map_err(|error| format!("{LIST}: {error}"))?;
-    // Use a separate target directory. In a shared one, cargo could mistake a mutant's artifacts
-    // for those of the real checkout.
-    let target = top().join("target/mutants/target");
-    let mut place =
-        MutantBuild { copy: copy_checkout("mutants")?, target, switched: String::new() };
+fn run_chosen(
+    chosen: &[Mutant],
+    runs: u64,
+    update: bool,
+    deadline: Option<Instant>,
+) -> Result<Tally, String> {
     let (switched, alone): (Vec<_>, Vec<_>) =
         chosen.iter().partition(|mutant| mutant.edit.can_be_switched());
-    source_edits::apply_switched(switched.iter().map(|mutant| &mutant.edit), &place.copy)?;
-    let is_asked =
-        |simulation: &str| chosen.iter().any(|m| m.by.is_none() && m.simulation == simulation);
-    for simulation in SIMULATIONS.into_iter().filter(|simulation| is_asked(simulation)) {
-        if place.test(simulation, seeds_of(simulation, runs.min(50)), None)?.is_some() {
-            return Err(format!("the simulation {simulation} fails without any mutant"));
-        }
-    }
-    let (mut missed, mut listed) = (Vec::new(), text);
+    // Use a separate target directory. In a shared one, cargo could mistake a mutant's artifacts
+    // for those of the real checkout.
+    let (copy, target) = (copy_checkout("mutants")?, top().join("target/mutants/target"));
+    source_edits::apply_switched(switched.iter().map(|mutant| &mutant.edit), &copy)?;
+    let mut checker = Checker::new(MutantBuild { copy, target, alone: &alone, applied: None });
+    let has_time = || deadline.is_none_or(|deadline| Instant::now() < deadline);
+    let (mut tally, mut listed) = (Tally::default(), steps::read(&top().join(LIST))?);
     for (number, mutant) in switched.iter().chain(&alone).enumerate() {
-        let (name, start) = (&mutant.edit.name, Instant::now());
-        if deadline.is_some_and(|deadline| start >= deadline) {
-            println!("    skipped: {} mutants: the time budget ran out", chosen.len() - number);
+        if !has_time() {
+            tally.not_started = chosen.len() - number;
             break;
         }
-        if number < switched.len() {
-            place.switched.clone_from(name);
-        } else {
-            mutant.edit.apply(&copy_checkout("mutants")?)?;
+        if number == switched.len() {
+            // The source has no enabled mutant yet, so these baselines need no further build.
+            let due = alone.iter().take_while(|_| has_time());
+            due.for_each(|mutant| checker.prepare(mutant.detector(runs)));
         }
-        // Try the recorded seed first, because it usually still catches the mutant.
-        let by_tests = match &mutant.by {
-            Some(package) => place.fails(package).map_err(|error| format!("{name}: {error}"))?,
-            None => false,
-        };
-        let simulation = &mutant.simulation;
-        let known = mutant.seed.filter(|_| mutant.by.is_none());
-        let caught = match known.map_or(Ok(None), |seed| place.test(simulation, 1, Some(seed))) {
-            Ok(None) if mutant.by.is_none() => {
-                place.test(simulation, seeds_of(simulation, runs), None)
-            }
-            caught => caught,
-        };
-        let seconds = start.elapsed().as_secs_f64();
-        match caught.map_err(|error| format!("{name}: {error}"))? {
-            Some(seed) => {
-                println!("    caught by seed {seed:>4} in {seconds:>5.1} s: {name}");
-                listed = with_seed(&listed, name, seed);
-            }
-            None if by_tests => {
-                println!("    caught by tests in {seconds:>5.1} s: {name}");
-            }
-            None => {
-                println!("    MISSED by {runs} seeds, {seconds:>5.1} s: {name}");
-                missed.push(name.clone());
-            }
+        let (name, start) = (&mutant.edit.name, Instant::now());
+        let verdict = checker.verdict(name, mutant.detector(runs));
+        if let Ok(Catch::Seed(seed)) = verdict {
+            listed = with_seed(&listed, name, seed);
         }
+        tally.record(name, verdict, start.elapsed());
     }
     if update {
-        std::fs::write(top().join(LIST), listed).map_err(|error| format!("{LIST}: {error}"))?;
+        steps::write(&top().join(LIST), &listed)?;
     }
-    if missed.is_empty() { Ok(()) } else { Err(format!("missed: {}", missed.join("; "))) }
+    Ok(tally)
 }
 
 /// Reports the mutants whose source text does not occur exactly once.
@@ -169,6 +172,9 @@ pub(crate) fn stale() -> Result<Vec<String>, String> {
     let names = sources.split("fn ").chain(sources.split("mod "));
     let names: Vec<_> = names.filter_map(|rest| rest.split(['(', ';', ' ']).next()).collect();
     for Mutant { by, edit, .. } in read()? {
+        for word in vocabulary::in_mutant_name(&edit.name) {
+            complaints.push(format!("{LIST}: {}: the glossary replaces {word:?}", edit.name));
+        }
         // A filter that matches no test would let the mutant pass for undetected.
         let words = by.iter().flat_map(|by| by.split_whitespace().skip(2));
         for filter in words.filter_map(|word| word.rsplit("::").next()) {
@@ -190,7 +196,7 @@ fn read() -> Result<Vec<Mutant>, String> {
     Ok(source_edits::read(LIST, "mutant")?.into_iter().map(mutant).collect())
 }
 
-fn with_seed(text: &str, name: &str, seed: i64) -> String {
+fn with_seed(text: &str, name: &str, seed: u64) -> String {
     let mut out = String::new();
     let mut inside = false;
     for line in text.lines() {
@@ -210,61 +216,56 @@ fn with_seed(text: &str, name: &str, seed: i64) -> String {
     out
 }
 
-impl MutantBuild {
-    fn cargo(&self, args: &[&str]) -> Command {
-        let mut cargo = Command::new("cargo");
-        cargo.args(["test", "--quiet", "-p"]).args(args).current_dir(&self.copy);
-        cargo
-            .env("CARGO_TARGET_DIR", &self.target)
-            .env(SWITCH, &self.switched)
-            .stdin(Stdio::null());
-        cargo
+impl MutantBuild<'_> {
+    /// Leaves `mutant` in the source if it has no switch, and removes the previous such mutant.
+    fn select_source(&mut self, mutant: Option<&str>) -> Done {
+        let mut edits = self.alone.iter().map(|alone| &alone.edit);
+        let wanted = edits.find(|edit| Some(&*edit.name) == mutant);
+        let name = wanted.map(|edit| &*edit.name);
+        if self.applied != name {
+            let copy = copy_checkout("mutants")?;
+            self.applied = None;
+            wanted.map_or(Ok(()), |edit| edit.apply(&copy))?;
+            self.applied = name;
+        }
+        Ok(())
     }
 
-    /// Whether a package's tests fail. `package` may be followed by a test selection, such as
-    /// `--test name`.
-    fn fails(&self, package: &str) -> Result<bool, String> {
-        let mut args: Vec<&str> = package.split_whitespace().collect();
-        args.extend((!args.contains(&"--")).then_some("--"));
-        args.push("--include-ignored");
-        let output = self.cargo(&args).output().map_err(|error| format!("cargo: {error}"))?;
-        // A test that lacks a tool fails with any mutant or none.
-        let printed = String::from_utf8_lossy(&output.stdout);
-        let unavailable = printed.matches(testkit::UNAVAILABLE).count();
-        if unavailable > 0 && unavailable == printed.matches(" panicked at ").count() {
-            return Err(format!("its tests cannot run on this machine:\n{printed}"));
-        }
-        // A build error does not count as a test failure, but a test that aborts does.
-        let reported = String::from_utf8_lossy(&output.stderr);
-        match output.status.success() || reported.contains("test failed, to rerun") {
-            true => Ok(!output.status.success()),
-            false => Err(format!("does not build:\n{reported}")),
-        }
+    fn cargo_test(&self, name: &str, args: &str) -> Job {
+        let args = format!("test --quiet -p {args}");
+        let job = Job::new(name, "cargo", &args.split_whitespace().collect::<Vec<_>>());
+        job.in_dir(&self.copy).env("CARGO_TARGET_DIR", self.target.display())
     }
+}
 
-    /// Runs a simulation and returns the first failing seed, if any.
-    fn test(&self, simulation: &str, runs: u64, seed: Option<i64>) -> Result<Option<i64>, String> {
-        let (target, main) =
-            ([package_of(simulation), "--test", "integration"], main_test(simulation));
-        let build = self.cargo(&[&target[..], &["--no-run"]].concat()).output();
-        let build = build.map_err(|error| format!("cargo: {error}"))?;
-        if !build.status.success() {
-            return Err(format!("does not build:\n{}", String::from_utf8_lossy(&build.stderr)));
+impl Runner for MutantBuild<'_> {
+    fn run(
+        &mut self,
+        mutant: Option<&str>,
+        trial: Trial<'_>,
+        hang_limit: Duration,
+    ) -> Result<Finished, String> {
+        self.select_source(mutant)?;
+        let (selection, seeds) = match trial {
+            Trial::Tests(by) => (by.to_owned(), None),
+            Trial::Seed(simulation, seed) => (selection_of(simulation), Some(("WEIR_SEED", seed))),
+            Trial::Seeds(simulation, runs) => (selection_of(simulation), Some(("WEIR_RUNS", runs))),
+        };
+        let (targets, filters) = selection.split_once(" -- ").unwrap_or((&selection, ""));
+        let name = format!("mutant {} {trial}", mutant.unwrap_or("none"));
+        // The build is a separate command, so that neither its errors nor its time count as a catch.
+        let build = self.cargo_test(&name, &format!("{targets} --no-run"));
+        let built = build.hang_limit(BUILD_HANG_LIMIT).run_quietly();
+        if let Some(why) = built.status.failure() {
+            return Err(format!("the build failed: {why}\n{}", built.tail()));
         }
-        let mut command = self.cargo(&[&target[..], &["--", &main, "--include-ignored"]].concat());
-        command.env("WEIR_RUNS", runs.to_string());
-        if let Some(seed) = seed {
-            command.env("WEIR_SEED", seed.to_string());
-        }
-        let output = command.output().map_err(|error| format!("cargo: {error}"))?;
-        if output.status.success() {
-            return Ok(None);
-        }
-        let reported =
-            String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-        let seed = reported
-            .lines()
-            .find_map(|line| line.split_once("seed ")?.1.split_once(" failed")?.0.parse().ok());
-        seed.map(Some).ok_or(format!("failed without naming a seed:\n{reported}"))
+        let job = self.cargo_test(&name, &format!("{targets} -- {filters} --include-ignored"));
+        let job = seeds.into_iter().fold(job, |job, (name, value)| job.env(name, value));
+        Ok(job.env(SWITCH, mutant.unwrap_or_default()).hang_limit(hang_limit).run_quietly())
     }
+}
+
+/// The package and the test arguments of a simulation.
+fn selection_of(simulation: &str) -> String {
+    format!("{} --test integration -- {}", package_of(simulation), main_test(simulation))
 }

@@ -3,10 +3,11 @@
 use crate::check::jobs::{Finished, Status};
 use crate::support::isolation;
 use crate::support::steps::Done;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Lines of a failed job's output that the summary repeats.
-const TAIL_LINES: usize = 60;
+/// The failure of a part that checked nothing repeats at most this many reasons.
+const REASONS_SHOWN: usize = 10;
 
 /// The name of each step, and its time budget in seconds.
 pub(crate) type Budgets = &'static [(&'static str, u64)];
@@ -18,7 +19,18 @@ pub(crate) struct Report {
     /// The seconds that a step may take before the summary names it.
     budgets: Budgets,
     passed: usize,
+    /// The jobs that passed but skipped some of their work.
+    partly_passed: usize,
     failures: Vec<String>,
+    skipped: Vec<String>,
+    parts: BTreeMap<String, PartResult>,
+}
+
+/// What the steps of one part of the long check have done.
+#[derive(Default)]
+struct PartResult {
+    /// Whether anything has passed or failed.
+    has_checked: bool,
     skipped: Vec<String>,
 }
 
@@ -30,6 +42,8 @@ impl Report {
             budgets,
             steps: Vec::new(),
             passed: 0,
+            partly_passed: 0,
+            parts: BTreeMap::new(),
             failures: Vec::new(),
             skipped: Vec::new(),
         }
@@ -60,6 +74,34 @@ impl Report {
         result.ok()
     }
 
+    /// Runs `body`, and attributes what it records to `part`.
+    pub(crate) fn in_part(&mut self, part: &str, body: impl FnOnce(&mut Self)) {
+        let results = |report: &Self| report.passed + report.partly_passed + report.failures.len();
+        let (before, skips) = (results(self), self.skipped.len());
+        body(self);
+        let has_checked = results(self) > before;
+        let part = self.parts.entry(part.to_owned()).or_default();
+        part.has_checked |= has_checked;
+        part.skipped.extend_from_slice(&self.skipped[skips..]);
+    }
+
+    /// Lists each part that has checked nothing: as a failure in CI, and otherwise as a skip.
+    pub(crate) fn record_unchecked_parts(&mut self, is_ci: bool) {
+        for (name, part) in self.parts.iter().filter(|(_, part)| !part.has_checked) {
+            let text = format!("the part {name} checked nothing");
+            if !is_ci {
+                self.skipped.push(text);
+                continue;
+            }
+            let shown = part.skipped.iter().take(REASONS_SHOWN).map(|why| format!("\n    {why}"));
+            let reasons = match part.skipped.len() {
+                0 => " it has no test".to_owned(),
+                _ => shown.collect(),
+            };
+            self.failures.push(format!("{text}:{reasons}"));
+        }
+    }
+
     /// Records a step that ran beside another one.
     pub(crate) fn background_step(&mut self, name: &str, elapsed: Duration, jobs: Vec<Finished>) {
         let failures = self.failures.len();
@@ -79,24 +121,23 @@ impl Report {
     pub(crate) fn record(&mut self, jobs: Vec<Finished>) {
         for job in jobs {
             let skips = job.skips();
-            match &job.status {
-                Status::Passed => self.passed += usize::from(skips.is_empty()),
-                Status::Unavailable => {}
-                Status::OutOfBudget => {
-                    self.skip(format!("{}: the time budget ran out", job.name));
-                }
-                Status::Failed(why) => {
-                    let lines: Vec<&str> = job.output.lines().collect();
-                    let tail = lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n");
-                    let Finished { name, log, repeat, .. } = &job;
-                    let log = log.display();
-                    self.failures.push(format!(
-                        "{name}: {why}\n{tail}\nfull output: {log}\nrepeat: {repeat}"
-                    ));
-                }
+            if let Some(why) = job.status.failure() {
+                let (name, tail, repeat) = (&job.name, job.tail(), &job.repeat);
+                self.failures.push(format!("{name}: {why}\n{tail}\nrepeat: {repeat}"));
+            }
+            match job.status {
+                Status::Passed if skips.is_empty() => self.passed += 1,
+                Status::Passed => self.partly_passed += 1,
+                Status::OutOfBudget => self.skip(format!("{}: the time budget ran out", job.name)),
+                Status::Unavailable | Status::Failed(_) | Status::Hung(_) => {}
             }
             skips.iter().for_each(|reason| self.skip(format!("{}: {reason}", job.name)));
         }
+    }
+
+    /// Records checks that passed without being jobs.
+    pub(crate) fn pass(&mut self, count: usize) {
+        self.passed += count;
     }
 
     /// Records something that this run did not check, with the reason.
@@ -151,7 +192,42 @@ mod tests {
 
     fn job(name: &str, status: Status, output: &str) -> Finished {
         let (name, output) = (name.to_owned(), output.to_owned());
-        Finished { name, status, output, log: "log".into(), repeat: "again".to_owned() }
+        let (log, repeat) = ("log".into(), "again".to_owned());
+        Finished { name, status, elapsed: Duration::ZERO, output, log, repeat }
+    }
+
+    fn report_of_parts(is_ci: bool) -> Report {
+        let mut report = Report::new(&[]);
+        for (part, jobs) in [
+            ("audit", vec![job("audit", Status::Passed, "skipped: advisories")]),
+            ("audit", vec![job("late", Status::OutOfBudget, "")]),
+            ("kubernetes", vec![job("chart", Status::Unavailable, "skipped: no root")]),
+            ("kubernetes", vec![job("upgrade", Status::OutOfBudget, "")]),
+            ("timing", Vec::new()),
+        ] {
+            report.in_part(part, |report| report.record(jobs));
+        }
+        report.record_unchecked_parts(is_ci);
+        report
+    }
+
+    #[test]
+    fn part_that_checked_nothing_fails_in_ci_and_is_a_skip_elsewhere() {
+        let kubernetes = "the part kubernetes checked nothing:\n    chart: no root\n    \
+                          upgrade: the time budget ran out";
+        let timing = "the part timing checked nothing: it has no test";
+        assert_eq!(report_of_parts(true).failures, [kubernetes, timing]);
+        let local = report_of_parts(false);
+        assert!(local.summary().contains("    the part kubernetes checked nothing\n"));
+        assert!(local.finish().is_ok());
+    }
+
+    #[test]
+    fn hung_job_fails_the_check() {
+        let mut report = Report::new(&[]);
+        report.record(vec![job("loop", Status::Hung(Duration::from_secs(9)), "")]);
+        assert!(report.summary().contains("FAILED loop: hung, and was killed after 9 s"));
+        assert!(report.finish().is_err());
     }
 
     #[test]

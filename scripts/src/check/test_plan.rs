@@ -2,13 +2,10 @@
 //!
 //! A test that `cargo test` ignores names the command that runs it: `#[ignore = "REASON: COMMAND"]`.
 
-use crate::check::jobs::Job;
+use crate::check::jobs::{BUILD_HANG_LIMIT, Job};
 use crate::check::mutants;
-use crate::support::steps::top;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use testkit::Command;
 use testkit::seeds::FailedSeed;
 
 /// Modules of the `process` test binary. The default `cargo xtask check` runs a sample of their
@@ -270,18 +267,15 @@ pub(crate) fn seeds_per_batch() -> u64 {
 /// Builds every test binary and every program of the default members with one cargo command, and
 /// lists the tests that a check can run.
 pub(crate) fn build() -> Result<Vec<Test>, String> {
-    let output = Command::new("cargo")
-        .args(BUILD)
-        .current_dir(top())
-        .stdin(Stdio::null())
-        .stderr(Stdio::inherit())
-        .output()
-        .map_err(|error| format!("cargo: {error}"))?;
-    if !output.status.success() {
-        return Err("the tests do not compile".to_owned());
+    let built = Job::new("test build", "cargo", &BUILD).hang_limit(BUILD_HANG_LIMIT).run_quietly();
+    let (messages, diagnostics): (Vec<_>, Vec<_>) =
+        built.output.lines().partition(|line| line.starts_with("{\""));
+    diagnostics.iter().for_each(|line| eprintln!("{line}"));
+    if let Some(why) = built.status.failure() {
+        return Err(format!("the tests do not compile: {why}"));
     }
     let mut tests = Vec::new();
-    for line in String::from_utf8_lossy(&output.stdout).lines() {
+    for line in messages {
         let message: serde_json::Value = serde_json::from_str(line).unwrap_or_default();
         let (Some(executable), Some(manifest), Some(target), Some(true)) = (
             message["executable"].as_str(),
@@ -326,16 +320,13 @@ pub(crate) fn build() -> Result<Vec<Test>, String> {
 /// The name of each test in a binary and, if it is ignored, the text of its attribute.
 fn names_in(executable: &str, dir: &Path) -> Result<BTreeMap<String, Option<String>>, String> {
     let run = |args: &[&str]| {
-        let output = Command::new(executable).args(args).current_dir(dir).output();
-        let output = output.map_err(|error| format!("{executable}: {error}"))?;
-        if !output.status.success() {
-            let reported = String::from_utf8_lossy(&output.stderr);
-            return Err(format!(
-                "{executable} cannot list its tests: {}\n{reported}",
-                output.status
-            ));
+        let listed = Job::new("test list", executable, args).in_dir(dir).run_quietly();
+        match listed.status.failure() {
+            Some(why) => {
+                Err(format!("{executable} cannot list its tests: {why}\n{}", listed.tail()))
+            }
+            None => Ok(listed.output),
         }
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     };
     let listed = |text: &str| -> Vec<String> {
         text.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect()

@@ -14,10 +14,7 @@ pub(crate) fn run(only: &str) -> Done {
             steps::build_programs(&["weir"])?;
             steps::run(&python, &["-B", SCRIPT, only])
         }
-        Err(why) => {
-            println!("    skipped: alerts: {why}");
-            Ok(())
-        }
+        Err(why) => steps::skip_all(&format!("alerts: {why}")),
     }
 }
 

@@ -16,9 +16,6 @@ pub(crate) fn run(with_java: bool) -> Done {
     match python::CLIENTS.interpreter() {
         Ok(python) => scripts
             .try_for_each(|script| steps::run_with_env(&python, &["-B", &script], env.as_slice())),
-        Err(why) => {
-            println!("    skipped: the comparison with real clients: {why}");
-            Ok(())
-        }
+        Err(why) => steps::skip_all(&format!("the comparison with real clients: {why}")),
     }
 }

@@ -7,10 +7,10 @@ use crate::support::steps::{self, Done, top};
 use crate::tools::python;
 use std::path::{Path, PathBuf};
 
-/// The commit of every release, oldest first.
+/// The commits of the releases from which `cargo xtask releases` upgrades, oldest first.
 pub(crate) const RELEASES: [&str; 4] = ["7b6f476", "919a7f9", "e4b4a877", "d3aeaa57"];
 /// The commit of the newest release, with which the regression checks compare the checkout.
-pub(crate) const LAST_RELEASE: &str = RELEASES[RELEASES.len() - 1];
+pub(crate) const LAST_RELEASE: &str = "a0a89e1b";
 /// The releases that have a Helm chart.
 pub(crate) const RELEASES_WITH_CHART: &[&str] = RELEASES.split_at(2).1;
 const PROGRAMS: [&str; 2] = ["weir", "loadgen"];
@@ -58,10 +58,7 @@ pub(crate) fn releases(only: &str) -> Done {
 fn run_script(script: &str, only: &str, env: &[(&str, &Path)]) -> Done {
     let python = match python::CLIENTS.interpreter() {
         Ok(python) => python,
-        Err(why) => {
-            println!("    skipped: {script}: {why}");
-            return Ok(());
-        }
+        Err(why) => return steps::skip_all(&format!("{script}: {why}")),
     };
     steps::run_with_env(
         &python,

@@ -31,10 +31,7 @@ fn settings(plaintext: &str, sasl: &str, controller: &str) -> String {
 pub(crate) fn run(programs: Option<&Path>) -> Done {
     let python = match python::CLIENTS.interpreter() {
         Ok(python) => python,
-        Err(why) => {
-            println!("    skipped: the comparison of quotas: {why}");
-            return Ok(());
-        }
+        Err(why) => return steps::skip_all(&format!("the comparison of quotas: {why}")),
     };
     if programs.is_none() {
         steps::build_programs(&["weir"])?;

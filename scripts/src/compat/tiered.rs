@@ -16,10 +16,7 @@ pub(crate) fn run(programs: Option<&Path>) -> Done {
     let tools = seaweedfs().and_then(|weed| Ok((weed, python::CLIENTS.interpreter()?)));
     let (weed, python) = match tools {
         Ok(tools) => tools,
-        Err(why) => {
-            println!("    skipped: tiered storage on SeaweedFS: {why}");
-            return Ok(());
-        }
+        Err(why) => return steps::skip_all(&format!("tiered storage on SeaweedFS: {why}")),
     };
     if programs.is_none() {
         steps::build_programs(&["weir"])?;

@@ -240,9 +240,9 @@ fn run_script(
         true => python::CLIENTS.interpreter().and_then(|python| Ok((python, find_tools()?))),
         false => Err("containers need root, and the image needs Debian's packages".to_owned()),
     };
-    let Ok((python, variables)) = tools.inspect_err(|why| println!("    skipped: {script}: {why}"))
-    else {
-        return Ok(());
+    let (python, variables) = match tools {
+        Ok(tools) => tools,
+        Err(why) => return steps::skip_all(&format!("{script}: {why}")),
     };
     let programs = match programs {
         Some(dir) => dir.to_owned(),

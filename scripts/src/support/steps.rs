@@ -38,6 +38,20 @@ pub(crate) fn run_with_env(program: &str, args: &[&str], env: &[(&str, &Path)]) 
     Ok(())
 }
 
+/// Whether the environment has `CI=true`.
+pub(crate) fn is_ci() -> bool {
+    std::env::var("CI").is_ok_and(|value| value == "true")
+}
+
+/// The last line of a subcommand that succeeds without having checked anything.
+pub(crate) const NOTHING_CHECKED: &str = "    Nothing was checked.";
+
+/// Ends a subcommand that cannot run any of its tests on this machine.
+pub(crate) fn skip_all(reason: &str) -> Done {
+    println!("    skipped: {reason}\n{NOTHING_CHECKED}");
+    Ok(())
+}
+
 /// Replaces this process with a command line. Returns only on failure, with the error message.
 pub(crate) fn exec(line: &[OsString]) -> String {
     let Some((program, args)) = line.split_first() else { return "name a command".to_owned() };

@@ -1,7 +1,7 @@
 //! System packages that tests need. CI installs them; elsewhere the tests that need one are
 //! skipped.
 
-use crate::support::steps::{Done, top, works};
+use crate::support::steps::{Done, is_ci, top, works};
 use crate::tools::install;
 
 /// A shell command that succeeds if the prerequisite is present, and its Debian package.
@@ -31,7 +31,7 @@ pub(crate) fn of_tests() -> Done {
 /// Installs the missing Debian packages if `CI=true`. Otherwise it installs nothing, and returns an
 /// error that names the missing ones.
 pub(crate) fn in_ci(packages: &[(&str, &str)]) -> Done {
-    if std::env::var("CI").is_ok_and(|value| value == "true") {
+    if is_ci() {
         return ensure(packages);
     }
     match missing(packages) {
