@@ -19,6 +19,7 @@ import sys
 import time
 from collections import defaultdict
 
+from ports import Server
 from witness import Keeper, Transactor, Worker, Writer, read, say, until
 
 WEIR, HOME, TROUBLES, SEED = sys.argv[1], sys.argv[2], int(sys.argv[3]), int(sys.argv[4])
@@ -54,7 +55,7 @@ def make_network():
     run("ip", "link", "set", "hub", "up")
 
 
-class Node:
+class Node(Server):
     """A machine: its place in the network, its disk, its broker that is a controller, too."""
 
     def __init__(self, node):
@@ -72,6 +73,7 @@ class Node:
         run("mkfs.ext4", "-q", "-m", "0", f"{self.disk}.ext4")
         os.makedirs(f"{self.disk}.memory")
         self.mount()
+        super().__init__(node, f"{self.disk}.log")
         self.start()
 
     def mount(self):
@@ -99,21 +101,9 @@ class Node:
         command += ["--replica.selector.class", "RackAwareReplicaSelector", "--broker.session.timeout.ms", "3000"]
         command += ["--weir.tail.shared", f"{self.disk}.memory"]
         command += ["--log.cleaner.backoff.ms", "2000", "--broker.heartbeat.interval.ms", "500", "--replica.lag.time.max.ms", "5000"]
-        log = open(f"{self.disk}.log", "a")
-        print(f"--- {time.time():.1f}: start", file=log, flush=True)
-        self.process = subprocess.Popen(command, stdout=log, stderr=log)
-
-    def signal(self, number):
-        self.process.send_signal(number)
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
-
-    def stop(self):
-        self.signal(signal.SIGTERM)
-        code = self.process.wait(90)
-        assert code == 0, f"node {self.node} did not stop cleanly: {code}"
+        with self.log.open("a") as log:
+            print(f"--- {time.time():.1f}: start", file=log)
+        super().start(*command)
 
     def wipe(self):
         self.kill()

@@ -9,14 +9,12 @@ What everyone saw goes to HISTORY, a line of JSON each, for the history checker.
 import json
 import os
 import random
-import signal
-import socket
 import subprocess
 import sys
 import time
 
 from confluent_kafka import (OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition)
-from ports import free_port
+from ports import Server, free_port
 
 INPUTS, OUTPUTS, RECORDS = 3, 3, 6000
 
@@ -89,27 +87,12 @@ def worker(address, number, log):
             os._exit(3)
 
 
-class Broker:
+class Broker(Server):
     def __init__(self, weir, data):
         self.address = "127.0.0.1:%d" % free_port()
-        self.args = [weir, "serve", "--listen", self.address, "--data-dir", data,
-                     "--group.initial.rebalance.delay.ms", "100"]
-        self.log = open(data + ".log", "ab")
-        self.start()
-
-    def start(self):
-        self.process = subprocess.Popen(self.args, stdout=self.log, stderr=self.log)
-        for _ in range(200):
-            try:
-                socket.create_connection(self.address.rsplit(":", 1), 1).close()
-                return
-            except OSError:
-                time.sleep(0.05)
-        raise SystemExit("the broker does not start; see " + self.log.name)
-
-    def kill(self):
-        self.process.send_signal(signal.SIGKILL)
-        self.process.wait()
+        super().__init__(1, data + ".log", [weir, "serve", "--listen", self.address, "--data-dir", data,
+                                            "--group.initial.rebalance.delay.ms", "100"])
+        self.start().ready()
 
 
 def produce(address, weir):
@@ -186,7 +169,7 @@ def main(weir, data, history, seconds, seed):
             if random.random() < 0.35:
                 broker.kill()
                 time.sleep(random.uniform(0, 0.5))
-                broker.start()
+                broker.start().ready()
                 killed["broker"] += 1
             else:
                 workers[random.randrange(2)].kill()

@@ -22,7 +22,7 @@ from collections import Counter
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from members import KINDS, Member, exchange
-from ports import free_port
+from ports import Server, free_port
 from witness import Diary, Keeper, Transactor, Worker, Writer, add_brokers, read, say, until
 
 # Where each broker stands: consumers are sent to the one in their rack (KIP-392).
@@ -53,56 +53,40 @@ def tool(name, *arguments):
     return ran.stdout
 
 
-class Weir:
+class Weir(Server):
     """A broker of the cluster."""
 
     def __init__(self, node):
-        self.node, self.process = node, None
+        self.node = node
+        command = (
+            [WEIR, "serve", "--process.roles", "broker", "--node.id", str(self.node)]
+            + ["--controller.quorum.bootstrap.servers", CONTROLLER, "--weir.tail.cache.bytes", "16777216"]
+            + ["--broker.heartbeat.interval.ms", "500", "--broker.rack", RACKS[self.node], "--replica.selector.class", "RackAwareReplicaSelector"]
+            + ["--broker.session.timeout.ms", "3000"]
+            # As Kafka has them: whoever is asked first makes these topics, and all count with them.
+            + ["--offsets.topic.num.partitions", "4", "--transaction.state.log.num.partitions", "4"]
+            + ["--listeners", f"127.0.0.1:{WEIRS[self.node]}", "--log.dirs", ",".join(self.dirs())]
+        )
+        super().__init__(node, os.path.join(HOME, f"weir-{node}.log"), command)
         self.start()
 
     def dirs(self):
         home = os.path.join(HOME, f"weir-{self.node}")
         return [home] if self.node == 5 else [f"{home}/a", f"{home}/b"]
 
-    def start(self, *more):
-        log = open(os.path.join(HOME, f"weir-{self.node}.log"), "a")
-        self.process = subprocess.Popen(
-            [WEIR, "serve", "--process.roles", "broker", "--node.id", str(self.node), *more]
-            + ["--controller.quorum.bootstrap.servers", CONTROLLER, "--weir.tail.cache.bytes", "16777216"]
-            + ["--broker.heartbeat.interval.ms", "500", "--broker.rack", RACKS[self.node], "--replica.selector.class", "RackAwareReplicaSelector"]
-            + ["--broker.session.timeout.ms", "3000"]
-            # As Kafka has them: whoever is asked first makes these topics, and all count with them.
-            + ["--offsets.topic.num.partitions", "4", "--transaction.state.log.num.partitions", "4"]
-            + ["--listeners", f"127.0.0.1:{WEIRS[self.node]}", "--log.dirs", ",".join(self.dirs())],
-            stdout=subprocess.DEVNULL,
-            stderr=log,
-        )
 
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
-
-    def stop(self):
-        self.process.terminate()
-        assert self.process.wait(60) == 0, f"weir {self.node} did not stop cleanly"
-
-
-class Controller:
+class Controller(Server):
     """A controller of Weir, which has no records."""
 
     def __init__(self, node):
-        self.node, self.process = node, None
-        self.start()
-
-    def start(self):
-        log = open(os.path.join(HOME, f"controller-{self.node}.log"), "a")
-        self.process = subprocess.Popen(
+        self.node = node
+        command = (
             [WEIR, "serve", "--process.roles", "controller", "--node.id", str(self.node)]
             + ["--controller.quorum.bootstrap.servers", CONTROLLER, "--broker.session.timeout.ms", "3000"]
-            + ["--listeners", f"CONTROLLER://{CONTROLLERS[self.node]}", "--log.dirs", self.home()],
-            stdout=subprocess.DEVNULL,
-            stderr=log,
+            + ["--listeners", f"CONTROLLER://{CONTROLLERS[self.node]}", "--log.dirs", self.home()]
         )
+        super().__init__(node, self.home() + ".log", command)
+        self.start()
 
     def home(self):
         return os.path.join(HOME, f"controller-{self.node}")
@@ -110,10 +94,6 @@ class Controller:
     def cluster_id(self):
         with open(os.path.join(self.home(), "__cluster_metadata-0", "controller.json")) as kept:
             return json.load(kept)["cluster_id"]
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
 
 
 def active_controller():

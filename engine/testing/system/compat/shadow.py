@@ -3,40 +3,29 @@
     shadow.py KAFKA-ADDRESS WEIR DATA-DIR
 """
 import os
-import signal
-import subprocess
 import sys
 import time
 import urllib.request
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from ports import free_port
+from ports import Server, free_port
 
 OFTEN_COMPACTED = {"cleanup.policy": "compact", "segment.bytes": "1048576", "segment.ms": "1000",
                    "min.cleanable.dirty.ratio": "0.01", "max.compaction.lag.ms": "1000"}
 TOPICS = {"plain": (3, {}), "compacted": (2, OFTEN_COMPACTED), "in-transactions": (2, {}), "trimmed": (1, {})}
 
 
-class Weir:
+class Weir(Server):
     """The program on a directory; stopped, killed, started again."""
 
     def __init__(self, program, directory, *settings):
-        self.program, self.directory, self.settings = program, directory, settings
         self.port, self.metrics = free_port(), free_port()
         self.address = f"127.0.0.1:{self.port}"
-        self.start()
-
-    def start(self):
-        self.process = subprocess.Popen(
-            [self.program, "serve", "--log.dirs", self.directory, "--listeners", self.address,
-             "--weir.metrics.listen", f"127.0.0.1:{self.metrics}", *self.settings],
-            stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
-        assert self.process.stdout.readline().startswith(b"listening"), "weir starts"
-
-    def end(self, how):
-        self.process.send_signal(how)
-        self.process.wait(30)
+        super().__init__(1, directory + ".log",
+                         [program, "serve", "--log.dirs", directory, "--listeners", self.address,
+                          "--weir.metrics.listen", f"127.0.0.1:{self.metrics}", *settings])
+        self.start().ready()
 
     def lag(self):
         with urllib.request.urlopen(f"http://127.0.0.1:{self.metrics}/metrics") as page:
@@ -144,18 +133,18 @@ def main(kafka, program, directory):
     shadow = Weir(program, directory, "--weir.shadow.of", kafka)
     for _ in range(3):
         write(kafka, 15)
-        shadow.end(signal.SIGKILL)
-        shadow.start()
+        shadow.kill()
+        shadow.start().ready()
     until_copied(shadow)
     print(f"    {compare(kafka, shadow.address)} records are where Kafka has them")
-    shadow.end(signal.SIGTERM)
+    shadow.stop()
     os.remove(os.path.join(directory, "copy-of"))
     alone = Weir(program, directory)
     first, _ = read_as_group(alone.address, 1000)
     expected = {partition: max(offset, 0) for partition, offset in committed.items()}
     assert all(expected[partition] == offset for partition, offset in first.items()), (first, committed)
     write(alone.address, 5)
-    alone.end(signal.SIGTERM)
+    alone.stop()
     print("    its group and its transactional producer went on with the copy")
 
 

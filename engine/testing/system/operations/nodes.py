@@ -1,4 +1,6 @@
-"""Real Weir processes on loopback, under the host names that the manual uses."""
+"""Real Weir processes, and a site of them on loopback under the host names of the manual."""
+
+from __future__ import annotations
 
 import json
 import os
@@ -9,6 +11,7 @@ import socket
 import subprocess
 import tempfile
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 TOP = Path(__file__).resolve().parents[4]
@@ -43,15 +46,60 @@ def until(what, condition, seconds=90):
     return result
 
 
-class Node:
+class Server:
+    """A `weir serve` process that appends its output to a log file and can be started again."""
+
+    def __init__(self, node_id: int, log: Path | str, command: Sequence[str] = ()) -> None:
+        self.id, self.log, self.command = node_id, Path(log), command
+        self.process, self.log_start = None, 0
+        self.log.touch()
+
+    def start(self, *more: str) -> Server:
+        """The arguments `more` apply only to this start."""
+        self.log_start = self.log.stat().st_size
+        with self.log.open("ab") as log:
+            # The kernel kills the node if this script dies.
+            line = ["setpriv", "--pdeathsig", "KILL", *self.command, *more]
+            self.process = subprocess.Popen(line, stdout=log, stderr=log)
+        return self
+
+    def output(self) -> str:
+        """What the node has logged since its last start."""
+        return self.log.read_bytes()[self.log_start :].decode(errors="replace")
+
+    def ready(self) -> Server:
+        def is_ready() -> bool:
+            assert self.is_running(), f"node {self.id} has exited; see {self.log}"
+            return "listening on" in self.output()
+
+        until(f"node {self.id} listens", is_ready)
+        return self
+
+    def is_running(self) -> bool:
+        return self.process is not None and self.process.poll() is None
+
+    def signal(self, number: int) -> None:
+        self.process.send_signal(number)
+
+    def stop(self) -> None:
+        self.signal(signal.SIGTERM)
+        code = self.process.wait(90)
+        assert code == 0, f"node {self.id} did not stop cleanly: {code}"
+
+    def kill(self) -> None:
+        if self.is_running():
+            self.process.kill()
+            self.process.wait()
+
+
+class Node(Server):
     def __init__(self, node_id, top):
-        self.id, self.process, self.args = node_id, None, []
-        self.data, self.log = top / f"data-{node_id}", top / f"node-{node_id}.log"
+        super().__init__(node_id, top / f"node-{node_id}.log")
+        self.data, self.args = top / f"data-{node_id}", []
         self.memory = Path("/dev/shm") / f"{top.name}-{node_id}"
         self.memory.mkdir()
         self.memory_setting = str(self.memory)
-        self.log.touch()
-        self.program, self.launcher, self.extra, self.log_start = WEIR, [], [], 0
+        self.program, self.launcher, self.extra = WEIR, [], []
         # The content of server.properties, once it differs from that of cluster setup.
         self.settings = None
         self.move()
@@ -66,43 +114,14 @@ class Node:
 
     def start(self, *args):
         self.args = list(args) or self.args
-        self.log_start = self.log.stat().st_size
-        line = [*self.launcher, self.program, "serve", *self.args, *SMALL, *self.extra]
+        self.command = [*self.launcher, self.program, "serve", *self.args, *SMALL, *self.extra]
         if "7b6f476" not in self.program:
-            line += ["--weir.tail.shared", self.memory_setting]
-        with self.log.open("ab") as log:
-            # The kernel kills the node if this script dies.
-            line = ["setpriv", "--pdeathsig", "KILL", *line]
-            self.process = subprocess.Popen(line, stdout=log, stderr=log)
-        return self
+            self.command += ["--weir.tail.shared", self.memory_setting]
+        return super().start()
 
     def standalone(self):
         self.settings = {"log.dirs": str(self.data)}
         return self.start("--listen", self.address, "--log.dirs", str(self.data)).ready()
-
-    def output(self):
-        """What the node has logged since its last start."""
-        return self.log.read_bytes()[self.log_start :].decode(errors="replace")
-
-    def ready(self):
-        def is_ready():
-            assert self.process.poll() is None, f"node {self.id} has exited"
-            return "listening on" in self.output()
-
-        until(f"node {self.id} listens", is_ready)
-        return self
-
-    def is_running(self):
-        return self.process is not None and self.process.poll() is None
-
-    def stop(self):
-        self.process.send_signal(signal.SIGTERM)
-        assert self.process.wait(90) == 0, f"node {self.id} did not stop cleanly"
-
-    def kill(self):
-        if self.is_running():
-            self.process.kill()
-            self.process.wait()
 
     def wipe(self):
         shutil.rmtree(self.data)
