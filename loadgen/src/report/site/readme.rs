@@ -1,10 +1,9 @@
 //! Renders a result's README.md inside the index, because a browser shows that file as raw text.
 //!
-//! Only headings, paragraphs, lists, tables and code are recognized. Everything else stays text,
-//! and a link keeps only its label.
+//! No attribute comes from the Markdown: HTML stays text, and a link or an image keeps only its label.
 
 use crate::report::charts::escape;
-use crate::report::html;
+use pulldown_cmark::{Event, Options, Parser, Tag};
 
 /// Renders the first paragraph of a README as HTML.
 pub(super) fn summary(markdown: &str) -> String {
@@ -16,106 +15,75 @@ pub(super) fn details(label: &str, markdown: &str) -> String {
     format!("<details><summary>{label}</summary>{}</details>", blocks(markdown).concat())
 }
 
-#[derive(Clone, Copy, PartialEq)]
-enum LineKind {
-    Blank,
-    Fence,
-    Heading,
-    TableRow,
-    ListItem,
-    Text,
-}
-
-fn kind_of(line: &str) -> LineKind {
-    match line.trim() {
-        "" => LineKind::Blank,
-        line if line.starts_with("```") => LineKind::Fence,
-        line if line.starts_with('#') => LineKind::Heading,
-        line if line.starts_with('|') => LineKind::TableRow,
-        line if line.starts_with("* ") || line.starts_with("- ") => LineKind::ListItem,
-        _ => LineKind::Text,
-    }
+/// Renders the code spans and bold text of Markdown as HTML, and reduces links to their labels.
+pub(super) fn inline(text: &str) -> String {
+    // One line that starts with a period is a paragraph, whatever follows.
+    let html = summary(&format!(". {}", text.replace(['\r', '\n'], " ")));
+    html["<p>.".len()..html.len() - "</p>".len()].trim_start().to_owned()
 }
 
 /// The HTML of each block, without the title, which repeats the folder's name.
 fn blocks(markdown: &str) -> Vec<String> {
-    let mut lines = markdown.lines().peekable();
-    lines.next_if(|line| line.starts_with("# "));
-    let mut blocks = Vec::new();
-    while let Some(first) = lines.next() {
-        let mut block = |continues: &dyn Fn(LineKind) -> bool| -> Vec<&str> {
-            let rest = std::iter::from_fn(|| lines.next_if(|line| continues(kind_of(line))));
-            std::iter::once(first).chain(rest).collect()
-        };
-        blocks.push(match kind_of(first) {
-            LineKind::Blank => continue,
-            LineKind::Heading => {
-                format!("<h4>{}</h4>", inline(first.trim_start_matches(['#', ' '])))
+    let (mut blocks, mut html, mut closers) = (Vec::new(), String::new(), Vec::new());
+    for (event, range) in Parser::new_ext(markdown, Options::ENABLE_TABLES).into_offset_iter() {
+        match event {
+            Event::Start(tag) => {
+                let (opener, closer) = element(&tag, &markdown[range], closers.last().copied());
+                html += &opener;
+                closers.push(closer);
             }
-            LineKind::TableRow => table(&block(&|kind| kind == LineKind::TableRow)),
-            LineKind::ListItem => {
-                list(&block(&|kind| matches!(kind, LineKind::ListItem | LineKind::Text)))
+            Event::End(_) => {
+                html.truncate(html.strip_suffix('\n').unwrap_or(&html).len());
+                html.extend(closers.pop());
             }
-            LineKind::Text => {
-                format!("<p>{}</p>", inline(&block(&|kind| kind == LineKind::Text).join(" ")))
+            Event::Code(code) => html += &format!("<code>{}</code>", escape(&code)),
+            Event::Text(text) | Event::Html(text) | Event::InlineHtml(text) => {
+                html += &escape(&text)
             }
-            LineKind::Fence => {
-                let code = block(&|kind| kind != LineKind::Fence)[1..].join("\n");
-                lines.next();
-                format!("<pre>{}</pre>", escape(&code))
+            Event::SoftBreak | Event::HardBreak => {
+                html.push(' ');
+                html.extend(markdown[range.end..].chars().take_while(|next| *next == ' '));
             }
-        });
+            Event::Rule => html += "<hr>",
+            _ => {}
+        }
+        if closers.is_empty() {
+            // CommonMark starts another list where the bullet changes, but the page shows one.
+            if html.starts_with("<ul>")
+                && let Some(list) = blocks.pop_if(|last: &mut String| last.ends_with("</ul>"))
+            {
+                html.replace_range(.."<ul>".len(), list.trim_end_matches("</ul>"));
+            }
+            blocks.push(std::mem::take(&mut html));
+        }
     }
-    blocks
+    blocks.into_iter().skip(usize::from(markdown.starts_with("# "))).collect()
 }
 
-fn list(lines: &[&str]) -> String {
-    let items = lines.chunk_by(|_, next| kind_of(next) == LineKind::Text);
-    let item = |lines: &[&str]| format!("<li>{}</li>", inline(&lines.join(" ").trim_start()[2..]));
-    format!("<ul>{}</ul>", items.map(item).collect::<String>())
-}
-
-fn table(lines: &[&str]) -> String {
-    let cells = |line: &&str| -> Vec<String> {
-        // A line contains no `\n`, so that character can stand in for an escaped `|`.
-        let line = line.trim().replace("\\|", "\n");
-        let cells = line[1..].strip_suffix('|').unwrap_or(&line[1..]).split('|');
-        let plain = |cell: &str| cell.trim().replace('\n', "|").replace("**", "").replace('`', "");
-        cells.map(|cell| without_links(&plain(cell))).collect()
+/// The HTML before and after the content of an element, given its source and its parent's closer.
+fn element(tag: &Tag<'_>, source: &str, parent: Option<&str>) -> (String, &'static str) {
+    const HEAD_CLOSER: &str = "</tr></thead><tbody>";
+    let (opener, closer) = match tag {
+        Tag::Paragraph | Tag::HtmlBlock => ("<p>", "</p>"),
+        Tag::Heading { .. } => ("<h4>", "</h4>"),
+        Tag::BlockQuote(_) => ("<blockquote>", "</blockquote>"),
+        Tag::CodeBlock(_) => ("<pre>", "</pre>"),
+        Tag::List(Some(first)) => return (format!("<ol start=\"{first}\">"), "</ol>"),
+        Tag::List(None) => ("<ul>", "</ul>"),
+        Tag::Item => ("<li>", "</li>"),
+        Tag::Table(_) => ("<div class=\"scroll\"><table>", "</tbody></table></div>"),
+        Tag::TableHead => ("<thead><tr>", HEAD_CLOSER),
+        Tag::TableRow => ("<tr>", "</tr>"),
+        Tag::TableCell if parent == Some(HEAD_CLOSER) => ("<th scope=\"col\">", "</th>"),
+        Tag::TableCell => ("<td>", "</td>"),
+        // Reports do not escape these marks, which occur in names and patterns such as `a.*,b.*`.
+        Tag::Emphasis if source.starts_with('*') => ("*", "*"),
+        Tag::Emphasis => ("_", "_"),
+        Tag::Strong if source.starts_with('_') => ("__", "__"),
+        Tag::Strong => ("<b>", "</b>"),
+        _ => ("", ""),
     };
-    let is_rule = |line: &str| line.chars().all(|character| "|-: ".contains(character));
-    let rows: Vec<_> = lines[1..].iter().filter(|line| !is_rule(line)).map(cells).collect();
-    html::table(&cells(&lines[0]).iter().map(String::as_str).collect::<Vec<_>>(), &rows)
-}
-
-/// Renders the code spans and bold text of Markdown as HTML, and reduces links to their labels.
-pub(super) fn inline(text: &str) -> String {
-    let bold = |text: &str| alternate(&without_links(text), "**", "b", &escape);
-    alternate(text, "`", "code", &bold)
-}
-
-/// Puts the parts between pairs of `mark` into an element, and passes the others to `outside`.
-fn alternate(text: &str, mark: &str, element: &str, outside: &dyn Fn(&str) -> String) -> String {
-    let (mut out, mut rest) = (String::new(), text);
-    while let Some((before, opened)) = rest.split_once(mark)
-        && let Some((inside, after)) = opened.split_once(mark)
-    {
-        out += &format!("{}<{element}>{}</{element}>", outside(before), escape(inside));
-        rest = after;
-    }
-    out + &outside(rest)
-}
-
-fn without_links(text: &str) -> String {
-    let (mut out, mut rest) = (String::new(), text);
-    while let Some((head, tail)) = rest.split_once("](")
-        && let Some((before, label)) = head.rsplit_once('[')
-        && let Some((_, after)) = tail.split_once(')')
-    {
-        out.extend([before, label]);
-        rest = after;
-    }
-    out + rest
+    (opener.to_owned(), closer)
 }
 
 #[cfg(test)]
@@ -131,5 +99,33 @@ mod tests {
         assert_eq!(blocks[1], "<pre># &lt;x&gt;\n</pre>");
         assert_eq!(blocks[2], "<ul><li>item   more</li><li>next</li></ul>");
         assert!(blocks[3].contains("<tbody><tr><td>1 | 2</td><td>&lt;s&gt;</td></tr></tbody>"));
+    }
+
+    #[test]
+    fn links_images_and_html_cannot_put_a_url_or_an_element_into_the_page() {
+        for url in ["javascript:alert(1)", "data:text/html,x", "https://example.com/a.png"] {
+            for text in ["[a](URL)", "![a](URL \"title\")", "[![a](URL)](URL)", "[a]\n\n[a]: URL"] {
+                assert_eq!(blocks(&text.replace("URL", url)), ["<p>a</p>"], "{text} {url}");
+            }
+            assert_eq!(blocks(&format!("<{url}>")), [format!("<p>{url}</p>")]);
+        }
+        assert_eq!(summary("<script>\na\n</script>"), "<p>&lt;script&gt;\na\n&lt;/script&gt;</p>");
+        assert_eq!(summary("&#60;img src=\"a\">"), "<p>&lt;img src=&quot;a&quot;&gt;</p>");
+        assert_eq!(blocks("```\"><i>\na\n```"), ["<pre>a</pre>"]);
+    }
+
+    #[test]
+    fn text_that_a_report_escaped_renders_as_it_was_written() {
+        for text in ["<b> & [a](b)", "a\\b `c` d|e", "*a* _b_ __c__ a.*,b.*", "p99<=5ms"] {
+            assert_eq!(inline(&crate::report::markdown::escape(text)), escape(text));
+        }
+    }
+
+    #[test]
+    fn inline_text_never_becomes_a_block() {
+        for text in ["", "# a", "1. a", "- a", "---", "[a]: b", "<div>", "```"] {
+            assert_eq!(inline(text), escape(text));
+        }
+        assert_eq!(inline("**a**\n\n`b`"), "<b>a</b>  <code>b</code>");
     }
 }
