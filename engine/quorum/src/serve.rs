@@ -28,6 +28,7 @@ use runtime::{clock, race, spawn, timer};
 use std::cell::RefCell;
 use std::future::pending;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -98,10 +99,20 @@ const RESIGN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs a controller on the calling thread until it is stopped or fails. `sockets` has one entry for
 /// each of the listeners in `settings`.
-pub async fn run(settings: Settings, sockets: Vec<Listener>, handle: Arc<Handle>) {
-    if let Err(why) = serve(settings, sockets, &handle).await {
-        let _ = handle.failure.set(why.into());
-    }
+///
+/// The future is boxed so that this crate compiles it. An `async fn` is compiled by its caller,
+/// and `broker` optimizes much longer.
+#[inline(never)]
+pub fn run(
+    settings: Settings,
+    sockets: Vec<Listener>,
+    handle: Arc<Handle>,
+) -> Pin<Box<dyn Future<Output = ()>>> {
+    Box::pin(async move {
+        if let Err(why) = serve(settings, sockets, &handle).await {
+            let _ = handle.failure.set(why.into());
+        }
+    })
 }
 
 async fn serve(

@@ -9,6 +9,7 @@ use crate::metadata::topics;
 use crate::observe::partition_log::with_remedy;
 use crate::partitions::hosted_partition::{Host, HostedPartition, MarkerOrigin};
 use crate::partitions::log_walk::walk;
+use crate::shard::calls::{BoxedFuture, Erased};
 use crate::shard::shard::{ChangedTopics, CoordinatorState, Shard};
 use config::logging::{error, event, info, warning, warning_of};
 use coordinator::{LogRecord, Now, legacy_partition_of_name, partition_of_name};
@@ -240,6 +241,22 @@ pub(crate) async fn with_coordinator<M: Machine, T: Send + 'static, F>(
 where
     F: Future<Output = Result<T, ErrorCode>> + 'static,
 {
+    let body: Body<M> = Box::new(|shard, log| {
+        let output = body(shard, log);
+        Box::pin(async { Ok(Box::new(output.await?) as Erased) })
+    });
+    let output = with_coordinator_erased(shard, name, body).await?;
+    Ok(*output.downcast().expect("the output has the body's return type"))
+}
+
+type Body<M> =
+    Box<dyn FnOnce(Rc<Shard>, Rc<StateLog<M>>) -> BoxedFuture<Result<Erased, ErrorCode>> + Send>;
+
+async fn with_coordinator_erased<M: Machine>(
+    shard: &Rc<Shard>,
+    name: &str,
+    body: Body<M>,
+) -> Result<Erased, ErrorCode> {
     let id = partition_for::<M>(shard, name).await?;
     shard
         .call(shard.owner_of(id), move |owner| async move {
@@ -412,10 +429,14 @@ impl<M: Machine> StateLog<M> {
         shard: &Rc<Shard>,
         step: impl FnOnce(StepContext<'_>, &mut M, Now) -> T,
     ) -> Result<(T, CommitPoint), ErrorCode> {
-        let (value, (records, effects), deadline) = {
+        let value = step(StepContext(shard), &mut self.machine.borrow_mut(), now());
+        Ok((value, self.finish_step(shard)?))
+    }
+
+    fn finish_step(self: &Rc<Self>, shard: &Rc<Shard>) -> Result<CommitPoint, ErrorCode> {
+        let ((records, effects), deadline) = {
             let mut machine = self.machine.borrow_mut();
-            let value = step(StepContext(shard), &mut machine, now());
-            (value, machine.take_effects(), machine.next_deadline())
+            (machine.take_effects(), machine.next_deadline())
         };
         let end = match self.append(shard, &records) {
             Ok(end) => end,
@@ -429,7 +450,7 @@ impl<M: Machine> StateLog<M> {
         if deadline != self.armed_for.get() {
             self.changed.notify();
         }
-        Ok((value, written))
+        Ok(written)
     }
 
     /// Changes the state, and leaves the resulting records for the next `step` to append ahead of

@@ -6,7 +6,13 @@ use crate::shard::shard::Message;
 use crate::shard::shard::Shard;
 use model::TopicPartition;
 use std::any::Any;
+use std::pin::Pin;
 use std::rc::Rc;
+
+/// The result of a call. Its type is erased, so that the code of a call is compiled only once.
+pub(crate) type Erased = Box<dyn Any + Send>;
+pub(crate) type BoxedFuture<T> = Pin<Box<dyn Future<Output = T>>>;
+type Body = Box<dyn FnOnce(Rc<Shard>) -> BoxedFuture<Erased> + Send>;
 
 impl Shard {
     /// Runs `body` on shard `to` and returns its result. It is meant for work outside the hot path.
@@ -17,20 +23,25 @@ impl Shard {
         to: usize,
         body: impl FnOnce(Rc<Self>) -> F + Send + 'static,
     ) -> T {
+        let body: Body = Box::new(|shard| {
+            let output = body(shard);
+            Box::pin(async { Box::new(output.await) as Erased })
+        });
+        *self.call_erased(to, body).await.downcast().expect("the output has the call's return type")
+    }
+
+    async fn call_erased(self: &Rc<Self>, to: usize, body: Body) -> Box<dyn Any> {
         let (place, from, client) = (self.calls.open(), self.id(), running_client());
         let id = place.id();
-        let output = |output: Box<dyn Any>| {
-            *output.downcast().expect("the output has the call's return type")
-        };
         if to == from {
             let body = body(Rc::clone(self));
             let back = Rc::clone(self);
             let task = async move {
                 let output = body.await;
-                back.calls.deliver(id, Box::new(output));
+                back.calls.deliver(id, output);
             };
             spawn_for(client, Box::pin(task));
-            return output(place.await);
+            return place.await;
         }
         self.mailbox.until_room().await;
         self.mailbox.send(
@@ -40,14 +51,14 @@ impl Shard {
                 let task = async move {
                     let output = body(Rc::clone(&there)).await;
                     let response = Message::Call(Box::new(move |back: &Rc<Self>| {
-                        back.calls.deliver(id, Box::new(output));
+                        back.calls.deliver(id, output);
                     }));
                     there.mailbox.send(from, response);
                 };
                 spawn_for(client, Box::pin(task));
             })),
         );
-        output(place.await)
+        place.await
     }
 
     /// As `call`, on the shard that owns a partition. The owner does not change meanwhile.

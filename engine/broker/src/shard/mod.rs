@@ -5,7 +5,7 @@
 pub(crate) mod advertised_brokers;
 pub(crate) mod budgets;
 mod buffers;
-mod calls;
+pub(crate) mod calls;
 pub(crate) mod catalogue;
 pub(crate) mod cleaning;
 pub(crate) mod disk_space;
