@@ -187,6 +187,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: cargo xtask check"]
     fn a_million_client_ids_neither_grow_the_table_nor_cancel_a_debt() {
         let mut buckets = MutationBuckets::default();
         buckets.set_tokens(&charge(0, 0), -50.0);

@@ -422,6 +422,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: cargo xtask check"]
     fn random_group_converges_to_a_balanced_and_stable_assignment() {
         for seed in 0..400u64 {
             let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;

@@ -432,6 +432,7 @@ fn search<'r>(
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn search_finds_each_decision_and_never_that_of_another_transaction() {
     for (version, history) in [ClientVersion::V1, ClientVersion::V2]
         .into_iter()

@@ -297,6 +297,7 @@ fn threads_and_processes_share_the_tasks_and_a_restart_changes_nothing() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn task_ownership_stays_exclusive_under_churn_and_lost_responses() {
     for seed in 0..300u64 {
         let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;

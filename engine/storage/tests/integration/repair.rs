@@ -100,6 +100,7 @@ async fn read_log() -> Result<(Vec<Vec<u8>>, Offset), StorageError> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn repair_keeps_every_intact_batch_after_several_faults_and_a_power_cut() {
     for seed in 0..60 {
         let (disk, mut random, embeds) = (Disk::default(), Random::new(seed), seed % 3 == 0);

@@ -34,6 +34,7 @@ fn keystore(party: &Party) -> String {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn every_mix_of_crls_gives_handshakes_connections_and_status_the_same_result() {
     let files = Files::new("mixes");
     let cas = [Party::ca("corp"), Party::ca("corp"), Party::ca("other"), Party::ca("untrusted")];

@@ -75,6 +75,7 @@ impl Report {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn figures_and_verdicts_match_the_ledger() {
     let add = |all: &mut Report, one: &Report| all.checked.extend(one.checked.iter().cloned());
     let one = |seed| {

@@ -16,6 +16,7 @@ fn command(flags: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn default_warmup_lasts_until_the_backlog_is_gone_and_at_most_30_s() {
     for seed in 0..8 {
         let (random, mut scenario) = (&mut Random::new(seed), without_warmup());

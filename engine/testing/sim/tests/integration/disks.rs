@@ -29,6 +29,7 @@ fn on(speed: Speed, load: Load, broker: Broker, mib: usize) -> Measured {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn disks_guarantees_hold() {
     let add = |sum: &mut [u64; 2], one: &[u64; 2]| *sum = [sum[0] + one[0], sum[1] + one[1]];
     let (wins, enough) = run_seeds("disks", 3, run, add);

@@ -256,6 +256,7 @@ fn random_world(seed: u64) -> (World, Vec<Topic>) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn fuzz_watcher_settles_on_a_balanced_placement_and_copies_little_more_than_that_needs() {
     let (mut random, runs) = for_fuzzing();
     let (mut worst, mut failures) = (1.0_f64, Vec::new());

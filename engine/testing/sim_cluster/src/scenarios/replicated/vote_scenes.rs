@@ -170,6 +170,7 @@ fn controller_with_a_new_disk_that_saw_its_old_directory_as_voter_rejoins_after_
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn removed_voter_replaying_long_log_does_not_rejoin() {
     let mut run = Run::new(0, true);
     run.settings = vec![
