@@ -2,7 +2,8 @@
 //!
 //! In: validated record batches. Out: offsets, the bytes of batches, and the written and durable
 //! positions. Never: requests, ISR, other replicas. On-disk format:
-//! docs/internals/storage-format.md.
+//! docs/internals/storage-format.md. The interface is internal; `examples/append_and_read.rs` shows
+//! its use.
 #![forbid(unsafe_code)]
 
 pub mod directory;
