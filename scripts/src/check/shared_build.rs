@@ -17,12 +17,19 @@ pub(crate) fn complaints() -> Result<Vec<String>, String> {
     // A crate that macros use too is in the first tree twice, which can hide a difference.
     for edges in ["--edges=normal,build", "--edges=normal,no-proc-macro"] {
         let package = |name| tree(&format!("{edges} --package={name}"));
-        complaints
-            .extend(differences(("weir", &package("weir")?), ("loadgen", &package("loadgen")?)));
+        let engine = only_crates_of(&package("server")?, &package("loadgen")?);
+        complaints.extend(differences(("loadgen", &engine), ("weir", &package("weir")?)));
         let tests = tree(&format!("{edges},dev"))?;
         complaints.extend(differences(("xtask", &package("scripts")?), ("cargo test", &tests)));
     }
     Ok(complaints)
+}
+
+/// The lines of `tree` whose crates are in `part`, with any features.
+fn only_crates_of(part: &str, tree: &str) -> String {
+    let crates: BTreeSet<_> = part.lines().map(|line| line.split('[').next()).collect();
+    let lines = tree.lines().filter(|line| crates.contains(&line.split('[').next()));
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Compares two builds, each given by its name and its tree. The first must be a part of the second.
@@ -53,5 +60,6 @@ mod tests {
         assert!(differences(weir, ("loadgen", "a v1 [std]\nb v1 [] (*)\nc v1 [std]")).is_empty());
         let found = differences(weir, ("loadgen", "a v1 [alloc,std]\nb v1 []"));
         assert!(matches!(&found[..], [one] if one.contains("loadgen builds a v1 [alloc,std]")));
+        assert_eq!(only_crates_of("a v1 []", "c v1 []\na v1 [std]"), "a v1 [std]");
     }
 }

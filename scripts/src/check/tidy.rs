@@ -196,6 +196,11 @@ pub(crate) fn run() -> Done {
         let manifest =
             fs::read_to_string(top().join(package).join("Cargo.toml")).unwrap_or_default();
         complaints.extend(forbidden_edges(package, &manifest, allowed));
+        if !manifest.contains("\nbench = false\n") {
+            complaints.push(format!(
+                "{package}: set bench = false, because the test harness rejects criterion's flags"
+            ));
+        }
     }
     for path in rust_files(&top()) {
         let text =
