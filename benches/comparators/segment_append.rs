@@ -2,8 +2,9 @@
 //! blocks to a preallocated file with direct I/O and one write in flight, with and without making
 //! each write durable.
 
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use glommio::io::{DmaFile, OpenOptions as GlommioOptions};
+use libc::O_DIRECT;
 use runtime::buffer::ChunkWriter;
 use runtime::file::{File, OpenOptions};
 use runtime::fs::TemporaryDir;
@@ -14,7 +15,6 @@ use std::time::{Duration, Instant};
 
 const BLOCK_BYTES: usize = 64 * 1024;
 const FILE_BYTES: u64 = 64 * 1024 * 1024;
-const O_DIRECT: i32 = 0x4000;
 
 /// Creates the file that every runner starts from: preallocated but never written.
 fn fresh(dir: &Path, name: &str) -> std::path::PathBuf {
@@ -138,30 +138,34 @@ fn aligned() -> Vec<u8> {
 fn segment_append(c: &mut Criterion) {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-bench").expect("a directory");
     type Runner = fn(&Path, u64, bool) -> Duration;
-    let runners: [(&str, Runner); 4] = [
-        ("io-uring (ours)", ours),
-        ("glommio", on_glommio),
-        ("tokio-uring", on_tokio_uring),
-        ("std", on_std),
-    ];
-    for durable in [false, true] {
-        let mut group =
-            c.benchmark_group(if durable { "segment append, disk" } else { "segment append, os" });
-        group.throughput(Throughput::Bytes(BLOCK_BYTES as u64)).sample_size(20);
+    let runners: [(&str, Runner); 4] =
+        [("Weir", ours), ("glommio", on_glommio), ("tokio-uring", on_tokio_uring), ("std", on_std)];
+    for (durable, name) in [(false, "write 64 KiB"), (true, "write and fsync 64 KiB")] {
+        let mut group = c.benchmark_group(name);
+        group.throughput(Throughput::Bytes(BLOCK_BYTES as u64));
         for (name, runner) in runners {
-            let path = fresh(dir.path(), "segment");
-            group.bench_with_input(BenchmarkId::from_parameter(name), &path, |b, path| {
+            let mut path = None;
+            group.bench_function(name, |b| {
+                let path = path.get_or_insert_with(|| fresh(dir.path(), "segment"));
                 b.iter_custom(|blocks| runner(path, blocks, durable));
             });
+            // A benchmark that a filter excludes has no file.
+            let Some(path) = path else { continue };
             let mut first = vec![0; BLOCK_BYTES];
-            let file = std::fs::OpenOptions::new().read(true).open(&path).expect("the file");
+            let file = std::fs::File::open(path).expect("the file");
             file.read_exact_at(&mut first, 0).expect("a block");
             assert!(first.iter().all(|byte| *byte == 7), "{name} wrote the expected bytes");
-            println!("  check: {name} left its bytes in the file");
         }
         group.finish();
     }
 }
 
-criterion_group!(benches, segment_append);
+criterion_group!(
+    name = benches;
+    config = Criterion::default()
+        .warm_up_time(Duration::from_secs(1))
+        .measurement_time(Duration::from_secs(2))
+        .sample_size(20);
+    targets = segment_append
+);
 criterion_main!(benches);
