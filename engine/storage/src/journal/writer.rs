@@ -363,6 +363,10 @@ impl Journal {
                 .zeroes
                 .take()
                 .unwrap_or_else(|| ChunkWriter::with_capacity(ZERO_BYTES as usize));
+            // Padding is zeroed again for each write, whereas appended zeroes stay.
+            while zeroes.filled() < step as usize {
+                zeroes.append(&[0; DISK_BLOCK_BYTES]);
+            }
             pieces.push(zeroes.disk_range(0..step as usize));
             let started = clock::now();
             written = file.write_at(&mut pieces, at, false).await;
