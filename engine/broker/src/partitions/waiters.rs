@@ -7,6 +7,7 @@ use crate::partitions::hosted_partition::HostedPartition;
 use crate::partitions::hosted_partition::IdleSession;
 use model::{ErrorCode, Offset};
 use runtime::clock;
+use std::cell::RefCell;
 use wire::produce::ProduceResult;
 
 /// Further sessions keep reading an idle partition, so that ended ones take bounded memory.
@@ -98,9 +99,7 @@ impl HostedPartition {
 
     /// Makes the sessions of idle consumers read the partition again.
     pub(crate) fn notify_consumers(&self, host: &impl Host) {
-        for (session, _) in self.idle_consumers.borrow_mut().drain(..) {
-            host.notify_session(session, self.id);
-        }
+        drain(&self.idle_consumers, |(session, _)| host.notify_session(session, self.id));
     }
 
     /// Wakes all waiting fetches of consumers and followers.
@@ -111,17 +110,22 @@ impl HostedPartition {
 
     /// Wakes the waiting replica fetches, and notifies the sessions of idle followers.
     pub(crate) fn wake_followers(&self, host: &impl Host) {
-        self.idle_followers
-            .borrow_mut()
-            .drain(..)
-            .for_each(|idle| host.notify_session(idle, self.id));
-        self.replica_waiters.borrow_mut().drain(..).for_each(|token| host.wake_fetch(token));
+        drain(&self.idle_followers, |idle| host.notify_session(idle, self.id));
+        drain(&self.replica_waiters, |token| host.wake_fetch(token));
     }
 
     pub(super) fn wake_fetches(&self, host: &impl Host) {
         self.notify_consumers(host);
-        for token in self.fetch_waiters.borrow_mut().drain(..) {
+        drain(&self.fetch_waiters, |token| {
             host.wake_fetch(token);
-        }
+        });
+    }
+}
+
+/// Removes each waiter and passes it to `wake`. Every flush calls this, mostly for empty lists.
+fn drain<T>(waiters: &RefCell<Vec<T>>, wake: impl FnMut(T)) {
+    let mut waiters = waiters.borrow_mut();
+    if !waiters.is_empty() {
+        waiters.drain(..).for_each(wake);
     }
 }

@@ -27,7 +27,6 @@ use partition::{AckRequirement, Acks};
 use runtime::clock::Nanos;
 use runtime::{Slice, clock, timer};
 use std::cell::Cell;
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -308,9 +307,7 @@ impl Appending<'_> {
                     std::future::pending::<()>().await;
                 }
             };
-            // The future is large, and pinning it here saves its copies.
-            let one = pin!(self.one(index, partition, &mut rewriter, &mut yield_now));
-            if try_at_once(one).is_pending() {
+            if try_at_once(self.one(index, partition, &mut rewriter, &mut yield_now)).is_pending() {
                 stopped = Some(index);
                 break;
             }
