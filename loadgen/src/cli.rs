@@ -4,8 +4,10 @@ use crate::exit::Failure;
 use crate::load::Warmup;
 use crate::options::args::Args;
 use crate::options::{applicability, given, scenario};
+use crate::redaction;
 use crate::short_help;
 use crate::terminal::print_lines;
+use clap::error::{ContextKind, ContextValue};
 use clap::{Args as _, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 use std::ffi::OsString;
@@ -121,6 +123,18 @@ pub(crate) fn complete(shell: Shell) {
     let _ = std::io::stdout().write_all(&script);
 }
 
+/// Hides an unexpected word that follows a secret, because it is probably the rest of that secret.
+fn without_stray_secret(mut error: clap::Error, words: &[String]) -> clap::Error {
+    let has_secret = words.iter().any(|word| redaction::message(word) != *word);
+    for kind in [ContextKind::InvalidSubcommand, ContextKind::InvalidArg] {
+        let Some(ContextValue::String(word)) = error.get(kind) else { continue };
+        if has_secret && !word.starts_with('-') {
+            error.insert(kind, ContextValue::String("***".to_owned()));
+        }
+    }
+    error
+}
+
 /// Parses the command line. Options from a scenario or workload file are inserted before the flags.
 pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Failure> {
     let args: Vec<OsString> = args.into_iter().collect();
@@ -138,7 +152,7 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Fai
             }
             std::process::exit(0);
         }
-        expanded.failure(&command, &error)
+        expanded.failure(&command, &without_stray_secret(error, &words))
     })?;
     // Subcommands validate each run's options later, since a run may add missing ones.
     if cli.command.is_none() {
@@ -176,4 +190,18 @@ fn loadgen_cli_reference_page_matches_the_command_line_definition() {
     let text = reference_page::commands(&command(), &|_| true);
     let text = text.replace(crate::options::args::VARIABLE_PREFIX, "");
     reference_page::check("loadgen-cli", "The loadgen command", &text);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rest_of_an_unquoted_secret_is_not_repeated_in_a_usage_error() {
+        let message =
+            |line: &str| parse(line.split(' ').map(OsString::from)).err().unwrap().message;
+        assert!(message("loadgen --rate 200 STRAY").contains("STRAY"));
+        let hidden = message("loadgen --rate 200 --broker-config ssl.key.password=first STRAY");
+        assert!(!hidden.contains("STRAY"), "{hidden}");
+    }
 }

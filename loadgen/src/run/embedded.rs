@@ -115,6 +115,14 @@ impl Drop for TemporaryData {
     }
 }
 
+/// Refuses a temporary directory that `log.dirs` would split into two other directories.
+fn without_comma(dir: PathBuf) -> Result<PathBuf, Failure> {
+    match dir.as_os_str().as_encoded_bytes().contains(&b',') {
+        true => Err(start_failure("TMPDIR has a comma; set another one, or use --data-dir")),
+        false => Ok(dir),
+    }
+}
+
 /// Finds `count` ports that are currently unused.
 fn free_ports(count: usize) -> Result<Vec<u16>, Failure> {
     // Concurrent loadgen processes start their search at different ports.
@@ -222,7 +230,7 @@ impl EmbeddedCluster {
         let (temporary, path) = match &args.data_dir {
             Some(path) => (None, path.clone()),
             None => {
-                let parent = std::env::temp_dir();
+                let parent = without_comma(std::env::temp_dir())?;
                 // Remove the directories that killed loadgen processes left behind.
                 TemporaryDir::sweep(&parent, "loadgen", remove_all_left_memory);
                 let temporary = TemporaryDir::new(&parent, "loadgen").map_err(start_failure)?;
@@ -512,6 +520,13 @@ mod tests {
         command.args(["-c", "exit 7"]).stdout(Stdio::piped()).stderr(Stdio::piped());
         let failure = until_ready(command.spawn().unwrap(), &[], Arc::default()).unwrap_err();
         assert!(format!("{failure:?}").contains("exit status: 7"), "{failure:?}");
+    }
+
+    #[test]
+    fn temporary_directory_with_a_comma_is_refused() {
+        assert!(
+            without_comma("/tmp/a,b".into()).is_err() && without_comma("/tmp/a b".into()).is_ok()
+        );
     }
 
     #[test]
