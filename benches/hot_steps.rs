@@ -1,19 +1,28 @@
 //! Benchmarks each step of a record's hot path.
-#![allow(clippy::disallowed_methods)]
 
-#[path = "src/hot.rs"]
-mod hot;
+mod serve;
 
-use criterion::{Criterion, criterion_group, criterion_main};
+use criterion::Criterion;
+use std::time::Duration;
 
-fn hot_steps(c: &mut Criterion) {
-    for (name, mut step) in hot::steps() {
-        let mut check = 0u64;
-        c.bench_function(name, |b| b.iter(|| check = check.wrapping_mul(31).wrapping_add(step())));
-        assert_ne!(check, 0, "{name} did its work");
-        println!("  check: {check:x}");
+fn main() -> Result<(), String> {
+    if std::env::args().nth(1).is_some_and(|word| word == benches::hot::BROKER_FLAG) {
+        runtime::process::die_with_parent();
+        return serve::main();
     }
+    let mut criterion = Criterion::default()
+        .warm_up_time(Duration::from_secs(1))
+        .measurement_time(Duration::from_secs(2))
+        .sample_size(30)
+        .configure_from_args();
+    for (name, mut setup) in benches::hot::steps() {
+        let (group, function) = name.split_once('/').expect("a step is in a group");
+        let mut step = None;
+        criterion.benchmark_group(group).bench_function(function, |bencher| {
+            let step = step.get_or_insert_with(&mut setup);
+            bencher.iter(|| assert_ne!(step(), 0, "{name} did its work"));
+        });
+    }
+    criterion.final_summary();
+    Ok(())
 }
-
-criterion_group!(benches, hot_steps);
-criterion_main!(benches);

@@ -1,27 +1,22 @@
 //! Benchmarks log compaction on one core, which reads and checksums the whole log twice.
 
-use criterion::{Criterion, Throughput};
+use benches::{log_dir, partition, scratch};
+use criterion::{Criterion, SamplingMode, Throughput};
 use model::record_batch::BatchBuilder;
-use model::{
-    Compression, LeaderEpoch, LogSettings, Offset, PartitionIndex, RecordBatch, TopicId,
-    TopicPartition,
-};
-use runtime::fs::TemporaryDir;
+use model::{Compression, LeaderEpoch, LogSettings, Offset, RecordBatch};
 use runtime::{Io, Runtime};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use storage::{CompactionPlan, Log, LogDir, TailCache};
 
-const LOG_BYTES: u64 = 64 << 20;
-const KEYS: u64 = 20_000;
-const SETTINGS: LogSettings = LogSettings { segment_bytes: 16 << 20, segment_ms: i64::MAX };
+const LOG_BYTES: u64 = 32 << 20;
+const KEYS: u64 = 10_000;
+const SETTINGS: LogSettings = LogSettings { segment_bytes: 8 << 20, segment_ms: i64::MAX };
 
 /// Creates a log of `LOG_BYTES` in which every key occurs many times.
-async fn filled(home: &Rc<LogDir>, number: i32, value_bytes: usize) -> Rc<Log> {
-    let id = TopicPartition { topic_id: TopicId([2; 16]), partition: PartitionIndex(number) };
-    let log = Log::create(home, id, SETTINGS).expect("a log");
+async fn filled(home: &Rc<LogDir>, value_bytes: usize) -> Rc<Log> {
+    let log = Log::create(home, partition(0), SETTINGS).expect("a log");
     let (mut builder, mut n) = (BatchBuilder::default(), 0u64);
     let value = vec![7; value_bytes];
     while log.size_bytes() < LOG_BYTES {
@@ -34,8 +29,8 @@ async fn filled(home: &Rc<LogDir>, number: i32, value_bytes: usize) -> Rc<Log> {
         let (batch, _) =
             RecordBatch::split_first(builder.finish(Compression::None)).expect("built just now");
         log.append(batch, log.log_end(), LeaderEpoch(1)).expect("append");
-        if log.is_dirty(true) {
-            log.flush(true).await.expect("flush");
+        if log.is_dirty(false) {
+            log.flush(false).await.expect("flush");
         }
     }
     while log.is_dirty(true) {
@@ -63,14 +58,13 @@ async fn compacted(log: &Log) -> (Duration, u64, u64) {
 }
 
 pub(crate) fn compaction(c: &mut Criterion) {
-    let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-bench").expect("a directory");
+    let dir = scratch();
     let runtime = Runtime::new(Io::Host).expect("a runtime");
     let cache = TailCache::new(16 << 20);
     let mut group = c.benchmark_group("compaction");
-    group.sample_size(10).throughput(Throughput::Bytes(LOG_BYTES));
+    group.sampling_mode(SamplingMode::Flat).throughput(Throughput::Bytes(LOG_BYTES));
     let mut number = 0;
     for (name, value_bytes) in [("1 KiB records", 1024), ("100-byte records", 100)] {
-        let mut shown = (0, 0);
         group.bench_function(name, |b| {
             b.iter_custom(|rounds| {
                 let mut total = Duration::ZERO;
@@ -79,13 +73,10 @@ pub(crate) fn compaction(c: &mut Criterion) {
                     let path = dir.path().join(number.to_string());
                     total += runtime
                         .block_on(async {
-                            runtime::fs::create_dir_all(&path.join("partitions"))
-                                .expect("the directory is created");
-                            let home = LogDir::new(&path, true, &cache, None, Arc::default());
-                            let log = filled(&home, number, value_bytes).await;
+                            let home = log_dir(&path, false, &cache).await;
+                            let log = filled(&home, value_bytes).await;
                             let (took, before, after) = compacted(&log).await;
                             assert!(before > LOG_BYTES / 2 && after < before, "{before} {after}");
-                            shown = (before, after);
                             took
                         })
                         .expect("only a simulated runtime stops early");
@@ -94,7 +85,6 @@ pub(crate) fn compaction(c: &mut Criterion) {
                 total
             });
         });
-        println!("  check: {} KB became {} KB", shown.0 / 1024, shown.1 / 1024);
     }
     group.finish();
 }

@@ -27,17 +27,15 @@ pub(crate) fn hop(c: &mut Criterion) {
     let runtime = Runtime::new(Io::Host).expect("a runtime");
     let mailbox =
         runtime.block_on(async { first.attach() }).expect("only a simulated runtime stops early");
-    let mut requested = 0u64;
-    let mut send = |message| {
+    let send = |message| {
         let result = runtime.block_on(async {
             mailbox.send(1, message);
             mailbox.receive().await
         });
         assert_eq!(result.expect("only a simulated runtime stops early"), message);
-        requested += 1;
     };
-    c.bench_function("mailbox/round trip between two shards", |b| b.iter(|| send(7)));
+    c.benchmark_group("mailbox")
+        .bench_function("round trip between two shards", |b| b.iter(|| send(7)));
     send(u64::MAX);
-    println!("  check: {requested} messages came back as they went");
     echo.expect("a thread").join().expect("no panic");
 }

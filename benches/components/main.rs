@@ -1,24 +1,20 @@
-//! The criterion benchmarks of single components, in one executable to shorten the test build.
+//! The criterion benchmarks that are compared with no release, because the disk or the scheduler
+//! decides their times.
 #![allow(clippy::disallowed_methods)]
 
 mod compaction;
-mod log_append;
 mod mailbox;
-mod producer_state;
-mod record_batch;
-mod wire_decode;
+mod many_syncs;
 
-use criterion::{criterion_group, criterion_main};
+use criterion::{Criterion, criterion_group, criterion_main};
+use std::time::Duration;
 
 criterion_group!(
-    components,
-    compaction::compaction,
-    log_append::log_append,
-    log_append::small_syncs,
-    mailbox::hop,
-    producer_state::producer_state,
-    record_batch::record_batch,
-    record_batch::walk,
-    wire_decode::wire_decode
+    name = components;
+    config = Criterion::default()
+        .warm_up_time(Duration::from_secs(1))
+        .measurement_time(Duration::from_secs(2))
+        .sample_size(10);
+    targets = compaction::compaction, many_syncs::many_syncs, mailbox::hop
 );
 criterion_main!(components);

@@ -1,142 +1,59 @@
-//! The steps of a record's hot path, each with its memory allocated in advance. A step returns a
-//! check value that depends on its work.
+//! The steps of a record's hot path. `cargo xtask bench --compare` also builds them against the last
+//! release, so they use only interfaces that it has.
 
-use benches::{FETCH_LIMITS, batch, fetched};
-use model::record_batch::BatchBuilder;
-use model::{
-    Compression, ErrorCode, Offset, Producer, ProducerId, RecordBatch, TopicId, TopicRef, crc32c,
-};
-use partition::Producers;
-use std::hint::black_box;
-use wire::fetch::{self, FetchHead, FetchPosition, FetchRequest};
-use wire::leaders::LeaderHints;
-use wire::primitives::Reader;
-use wire::produce::{self, ProduceRequest, ProduceResult};
+mod brokers;
+mod log;
+mod memory;
 
-pub(crate) type Step = Box<dyn FnMut() -> u64>;
+use crate::Step;
+use log::Write;
+use model::Compression::{Gzip, Lz4, Snappy, Zstd};
+use std::cell::LazyCell;
+use std::rc::Rc;
 
-const HEAD: FetchHead<'_> = FetchHead { error: ErrorCode::None, session_id: 0, included: None };
+pub use brokers::BROKER_FLAG;
 
-/// All steps with their names.
-pub(crate) fn steps() -> Vec<(&'static str, Step)> {
-    vec![
-        ("checksum of 64 KiB", checksum()),
-        ("validate a produced batch of 63 x 1 KiB", validate(63, 1024)),
-        ("validate a produced batch of 100 x 100 B", validate(100, 100)),
-        ("walk the records of a batch of 100 x 100 B", walk()),
-        ("build a batch of 100 x 100 B", build()),
-        ("read the records of a batch of 100 x 100 B", read_records(Compression::None)),
-        ("read the records of an lz4 batch of 100 x 100 B", read_records(Compression::Lz4)),
-        ("admit and remember an idempotent batch", producer_state()),
-        ("produce v9 of 12 partitions: read, answer", produce_request(12)),
-        ("fetch v12 of 12 partitions: read, answer", fetch_request(12)),
-        ("fetch v12 of 1,000 partitions: read, answer", fetch_request(1000)),
-    ]
-}
+/// Prepares a step. A step that a filter excludes starts no broker and writes no file.
+pub type Setup = Box<dyn FnMut() -> Step>;
 
-fn checksum() -> Step {
-    let bytes = vec![0xa5; 64 << 10];
-    Box::new(move || u64::from(crc32c::checksum(black_box(&bytes))))
-}
-
-fn validate(records: u32, value_bytes: usize) -> Step {
-    let bytes = batch(records, value_bytes);
-    Box::new(move || {
-        let found = RecordBatch::validate_produced(black_box(&bytes), 1 << 24).expect("good");
-        found.last_offset().0 as u64
-    })
-}
-
-fn walk() -> Step {
-    let bytes = batch(100, 100);
-    Box::new(move || {
-        let (batch, _) = RecordBatch::split_first(black_box(&bytes)).expect("built");
-        let found = model::walk_records(batch.body(), batch.record_count(), 0).expect("good");
-        found.max_timestamp as u64
-    })
-}
-
-fn build() -> Step {
-    let mut builder = BatchBuilder::default();
-    let value = [7; 100];
-    Box::new(move || {
-        builder.begin(1_700_000_000_000);
-        for record in 0..100 {
-            builder.push(1_700_000_000_000 + record, Some(b"key"), Some(black_box(&value)), &[]);
-        }
-        builder.finish(Compression::None).len() as u64
-    })
-}
-
-fn read_records(codec: Compression) -> Step {
-    let mut builder = BatchBuilder::default();
-    builder.begin(1_000);
-    (0..100).for_each(|n| builder.push(1_000 + n, Some(b"key"), Some(&[n as u8; 100]), &[]));
-    let bytes = builder.finish(codec).to_vec();
-    let mut scratch = Vec::new();
-    Box::new(move || {
-        let (batch, _) = RecordBatch::split_first(black_box(&bytes)).expect("built");
-        let records = batch.records(&mut scratch).expect("good");
-        records.map(|record| record.expect("good").value.map_or(0, <[u8]>::len) as u64).sum()
-    })
-}
-
-fn producer_state() -> Step {
-    let created = |id| {
-        let mut builder = BatchBuilder::default();
-        builder.begin(1_000);
-        builder.set_producer(Producer { id: ProducerId(id), epoch: 0 }, 0, false);
-        builder.push(1_000, None, Some(&[7; 100]), &[]);
-        builder.finish(Compression::None).to_vec()
+/// All steps with their names. The program must run a broker if its first argument is
+/// `BROKER_FLAG`.
+#[must_use]
+pub fn steps() -> Vec<(&'static str, Setup)> {
+    fn step(name: &'static str, setup: impl FnMut() -> Step + 'static) -> (&'static str, Setup) {
+        (name, Box::new(setup))
+    }
+    let cluster = Rc::new(LazyCell::new(brokers::three_replicas));
+    let replicated = |name, acks| {
+        let cluster = Rc::clone(&cluster);
+        step(name, move || brokers::produce_and_fetch(&cluster, acks))
     };
-    let all: Vec<Vec<u8>> = (0..100).map(created).collect();
-    let (mut producers, mut next) = (Producers::default(), 0usize);
-    Box::new(move || {
-        let (batch, _) = RecordBatch::split_first(&all[next % all.len()]).expect("built");
-        let base = Offset(next as i64);
-        next += 1;
-        let admitted = producers.admit(batch, None).is_ok();
-        producers.on_batch(batch, base, 1_000);
-        producers.on_written(base);
-        u64::from(admitted)
-    })
-}
-
-fn produce_request(partitions: i32) -> Step {
-    let records = [0; 1024];
-    let mut bytes = Vec::new();
-    let batches = (0..partitions).map(|partition| (partition, &records[..]));
-    produce::put_request(&mut bytes, 9, -1, 1500, TopicRef::Name("topic"), batches);
-    let mut out = Vec::new();
-    Box::new(move || {
-        let request = ProduceRequest::read(Reader::new(black_box(&bytes)), 9).expect("good");
-        out.clear();
-        let done = request.partitions().map(|_| ProduceResult::appended(Offset(1), Offset(0), -1));
-        produce::put_response(&mut out, 9, &request, done, LeaderHints::none());
-        out.len() as u64
-    })
-}
-
-fn fetch_request(partitions: i32) -> Step {
-    let requests: Vec<_> =
-        (0..partitions).map(|partition| FetchPosition { partition, offset: 7 }).collect();
-    let mut bytes = Vec::new();
-    fetch::put_request(&mut bytes, 12, FETCH_LIMITS, "topic", TopicId::ZERO, &requests);
-    let mut out = Vec::new();
-    Box::new(move || {
-        let request = FetchRequest::read(Reader::new(black_box(&bytes)), 12).expect("good");
-        out.clear();
-        let found = request.partitions().map(|_| fetched());
-        fetch::put_response(
-            &mut out,
-            12,
-            &request,
-            HEAD,
-            found,
-            |_| &[],
-            LeaderHints::none(),
-            |_| {},
-        );
-        out.len() as u64
-    })
+    vec![
+        step("batch/checksum 64 KiB", memory::checksum),
+        step("batch/build 100 x 100 B", memory::build),
+        step("batch/validate 63 x 1 KiB", || memory::validate(63, 1024)),
+        step("batch/validate 100 x 100 B", || memory::validate(100, 100)),
+        step("batch/walk 100 x 100 B", memory::walk),
+        step("batch/read 100 x 100 B", memory::read_records),
+        step("batch/check an idempotent producer", memory::producer_state),
+        step("codec/gzip compress 16 KiB", || memory::compress(Gzip)),
+        step("codec/gzip decompress 16 KiB", || memory::decompress(Gzip)),
+        step("codec/snappy compress 16 KiB", || memory::compress(Snappy)),
+        step("codec/snappy decompress 16 KiB", || memory::decompress(Snappy)),
+        step("codec/lz4 compress 16 KiB", || memory::compress(Lz4)),
+        step("codec/lz4 decompress 16 KiB", || memory::decompress(Lz4)),
+        step("codec/zstd compress 16 KiB", || memory::compress(Zstd)),
+        step("codec/zstd decompress 16 KiB", || memory::decompress(Zstd)),
+        step("protocol/produce to 12 partitions", || memory::produce_request(12)),
+        step("protocol/fetch from 12 partitions", || memory::fetch_request(12)),
+        step("protocol/fetch from 1,000 partitions", || memory::fetch_request(1000)),
+        step("log/write 64 KiB to a segment", || log::append(Write::Segment, 63)),
+        step("log/write and fsync 64 KiB in a segment", || log::append(Write::SyncedSegment, 63)),
+        step("log/write and fsync 4 KiB in the journal", || log::append(Write::Journal, 3)),
+        step("log/read 64 KiB from the tail cache", log::read_cached),
+        step("fetch/zero-copy 1 MiB", brokers::zero_copy_fetch),
+        replicated("replication/16 KiB to 3 replicas, acks=0", 0),
+        replicated("replication/16 KiB to 3 replicas, acks=1", 1),
+        replicated("replication/16 KiB to 3 replicas, acks=all", -1),
+    ]
 }

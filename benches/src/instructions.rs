@@ -1,23 +1,23 @@
 //! Counts the user-space instructions that all threads of a broker process need for one produce or
-//! fetch request, with callgrind. Every response is verified, so that an error cannot look cheap.
+//! fetch request, with callgrind.
 
 use crate::disk_reads;
-use benches::{Client, FETCH_LIMITS, batch, create_topic, frame};
-use model::{ErrorCode, RecordBatch, TopicId, TopicRef};
-use std::net::TcpStream;
-use std::ops::Range;
+use benches::metadata_load;
+use benches::partitions::{Partitions, TOPIC};
+use benches::{
+    Client, FETCH_LIMITS, batch, compressible_batch, create_assigned_topic, create_topic,
+};
+use model::{Compression, RecordBatch};
 use std::path::{Path, PathBuf};
-use testkit::{Broker, Command, HANG_TIMEOUT, TempDir};
-use wire::fetch::{self, FetchLimits, FetchPosition};
-use wire::header::read_response_header;
-use wire::{ApiKey, produce};
+use testkit::{Broker, Cluster, Command, TempDir};
+use wire::messages::{
+    AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, AlterableConfig,
+};
 
 /// The measured rounds of each load. The lowest counts, because background work can fall into one.
 const ROUNDS: usize = 3;
-/// All loads share one topic, because the cost of a lookup among several depends on their random IDs.
-const TOPIC: &str = "t";
-/// The bytes at the start of a batch that the broker overwrites with its offset and leader epoch.
-const ASSIGNED_BYTES: usize = 16;
+/// When this file exists, the next connection slows the clock of a broker under callgrind.
+const SLOW_CLOCK_FILE: &str = "slow";
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -28,26 +28,31 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) {
-    let tail_cache = TempDir::under(Path::new("/dev/shm"));
+    let tail_caches = TempDir::under(Path::new("/dev/shm"));
     // valgrind cannot run io_uring.
-    let mut broker = Broker::in_temporary(&args.program, TempDir::under(&args.profiles))
-        .args(["--weir.io=epoll", "--weir.shards=1", "--weir.pin.threads=false"])
-        .args(["--weir.scrub.interval.ms=0", "--weir.fetch.linger.ms=0"])
-        .default_flag("weir.tail.shared", tail_cache.path().display())
-        .start();
-    let client = &mut connect(&broker);
+    let broker = || {
+        Broker::in_temporary(&args.program, TempDir::under(&args.profiles))
+            .args(["--weir.io=epoll", "--weir.shards=1", "--weir.pin.threads=false"])
+            .args(["--weir.scrub.interval.ms=0", "--weir.fetch.linger.ms=0"])
+            .default_flag("weir.tail.shared", tail_caches.path().display())
+    };
+    of_standalone(broker().start(), &args.profiles);
+    of_replication(broker, &args.profiles);
+}
+
+fn of_standalone(mut broker: Broker, profiles: &Path) {
+    let client = &mut Client::to(&broker);
     let mut synced = Partitions::new(0..4, batch(25, 100));
     let mut cached = Partitions::new(4..8, batch(25, 100));
     let mut wide = Partitions::new(8..108, batch(2, 100));
     let mut old = Partitions::new(108..109, batch(16, 1000));
-    create_topic(client, TOPIC, old.indexes.end);
+    create_topic(client, TOPIC, 117);
     (0..1200).for_each(|_| old.produce(client, 1));
     // After the restart, the old records are only on the disk.
     broker.stop();
 
     let broker = under_callgrind(broker).start();
-    let client = &mut connect(&broker);
-    let mut counter = Counter { broker: &broker, profiles: &args.profiles, dumps: 0 };
+    let (counter, client) = &mut Counter::start(&broker, profiles);
     counter.print("produce to 4 partitions, acks=all", 288, || synced.produce(client, -1));
     counter.print("produce to 4 partitions, acks=1", 96, || cached.produce(client, 1));
     counter.print("produce to 100 partitions, acks=all", 5, || wide.produce(client, -1));
@@ -57,12 +62,65 @@ pub(crate) fn run(args: &Args) {
     counter.print("fetch 1 MiB, first read from disk", 4, || old.consume(client, 64));
     let read_bytes = disk_reads::bytes(broker.pid()) - before;
     assert!(read_bytes >= old.consumed_bytes(), "the records came from a disk");
+    of_codecs(counter, client, 109);
 }
 
-fn connect(broker: &Broker) -> Client {
-    let stream = TcpStream::connect(&broker.address).expect("the broker listens");
-    stream.set_read_timeout(Some(HANG_TIMEOUT)).expect("a socket");
-    Client::new(stream, 2 << 20)
+/// Uses eight partitions from `first` on. The broker decompresses a batch to validate all its
+/// records, and compresses one whose codec differs from the topic's.
+fn of_codecs(counter: &mut Counter<'_>, client: &mut Client, first: i32) {
+    for (codec, index) in Compression::ALL.into_iter().skip(1).zip((first..).step_by(2)) {
+        let name = codec.name();
+        configure_topic(client, name);
+        for (load, sent, index) in
+            [("decompress", codec, index), ("compress", Compression::None, index + 1)]
+        {
+            let mut partition = Partitions::new(index..index + 1, compressible_batch(sent));
+            counter.print(&format!("{load} 16 KiB, {name}"), 8, || partition.produce(client, 1));
+            partition.request(client, 0, FETCH_LIMITS, |fetched| {
+                let (stored, _) = RecordBatch::split_first(fetched.records).expect("a batch");
+                assert_eq!(stored.compression(), Some(codec));
+            });
+        }
+    }
+}
+
+fn configure_topic(client: &mut Client, codec: &str) {
+    let configs = [("compression.type", codec), ("weir.record.validation", "all")]
+        .map(|(name, value)| AlterableConfig { name: name.into(), value: Some(value.into()) });
+    let topic = AlterConfigsResource {
+        resource_type: metadata_load::TOPIC,
+        resource_name: TOPIC.to_owned(),
+        configs: configs.into(),
+    };
+    let request = AlterConfigsRequest { resources: vec![topic], validate_only: false };
+    let response: AlterConfigsResponse = client.ask(&request, 1);
+    assert_eq!(response.responses[0].error_code, 0);
+}
+
+/// Counts broker 2, which leads four partitions and follows four of broker 1.
+fn of_replication(broker: impl Fn() -> Broker, profiles: &Path) {
+    let mut cluster = Cluster::new(1..=2, |id| {
+        // With its clock nearly stopped, the counted broker sends no heartbeats.
+        let node = broker().args(["--broker.session.timeout.ms=600000", "--min.insync.replicas=2"]);
+        let node =
+            node.args(["--replica.lag.time.max.ms=600000", "--replica.fetch.wait.max.ms=20000"]);
+        if id == 1 { node } else { under_callgrind(node.args(["--process.roles=broker"])) }
+    });
+    cluster.start();
+    let [other, counted] = &cluster.nodes[..] else { unreachable!("the cluster has two nodes") };
+    let to_other = &mut Client::to(other);
+    create_assigned_topic(to_other, TOPIC, &[[&[2, 1][..]; 4], [&[1, 2][..]; 4]].concat());
+    let mut led = Partitions::new(0..4, batch(25, 100));
+    let mut followed = Partitions::new(4..8, batch(25, 100));
+    // Both replica fetchers are connected before the clock stops.
+    for (partitions, leader) in [(&mut led, counted), (&mut followed, other)] {
+        let client = &mut Client::to(leader);
+        partitions.wait_for_leader(client);
+        partitions.produce(client, -1);
+    }
+    let (counter, client) = &mut Counter::start(counted, profiles);
+    counter.print("replicate 4 partitions, leader", 96, || led.produce(client, -1));
+    counter.print("replicate 4 partitions, follower", 96, || followed.produce(to_other, -1));
 }
 
 fn under_callgrind(broker: Broker) -> Broker {
@@ -72,7 +130,8 @@ fn under_callgrind(broker: Broker) -> Broker {
     execute("cc", &["-O2", "-shared", "-fPIC", "-o", &library, &source]);
     let (profile, pipes) = (format!("--callgrind-out-file={home}/profile"), vgdb_prefix(&broker));
     // LD_PRELOAD cannot hold a path with a space.
-    let broker = broker.env("LD_LIBRARY_PATH", home).env("LD_PRELOAD", "slow_clock.so");
+    let broker = broker.env("LD_LIBRARY_PATH", &home).env("LD_PRELOAD", "slow_clock.so");
+    let broker = broker.env("SLOW_CLOCK_FILE", format!("{home}/{SLOW_CLOCK_FILE}"));
     broker.launcher(&["valgrind", "--tool=callgrind", &profile, &pipes])
 }
 
@@ -92,7 +151,13 @@ struct Counter<'a> {
     dumps: usize,
 }
 
-impl Counter<'_> {
+impl<'a> Counter<'a> {
+    /// Nearly stops the broker's clock, and connects to it.
+    fn start(broker: &'a Broker, profiles: &'a Path) -> (Self, Client) {
+        std::fs::write(broker.home().join(SLOW_CLOCK_FILE), "").expect("the directory is writable");
+        (Self { broker, profiles, dumps: 0 }, Client::to(broker))
+    }
+
     /// Prints the mean instructions of `request` in a round of `requests`, after a warm-up round.
     fn print(&mut self, load: &str, requests: u64, mut request: impl FnMut()) {
         let round = |_| {
@@ -117,78 +182,5 @@ impl Counter<'_> {
         let total =
             profile.lines().rev().find_map(|line| line.strip_prefix("totals: ")?.parse().ok());
         (total.filter(|total| *total > 0).expect("callgrind counted instructions"), profile)
-    }
-}
-
-/// Partitions that all hold the same batch, the same number of times.
-struct Partitions {
-    indexes: Range<i32>,
-    batch: Vec<u8>,
-    records_per_batch: i64,
-    end_offset: i64,
-    fetch_offset: i64,
-}
-
-impl Partitions {
-    fn new(indexes: Range<i32>, batch: Vec<u8>) -> Self {
-        let records = RecordBatch::split_first(&batch).expect("a batch").0.record_count();
-        Self { indexes, batch, records_per_batch: records.into(), end_offset: 0, fetch_offset: 0 }
-    }
-
-    fn consumed_bytes(&self) -> u64 {
-        (self.fetch_offset / self.records_per_batch) as u64
-            * (self.batch.len() * self.indexes.len()) as u64
-    }
-
-    /// Appends the batch to every partition.
-    fn produce(&mut self, client: &mut Client, acks: i16) {
-        let response = client.exchange(&frame(ApiKey::Produce, 9, |out| {
-            let batches = self.indexes.clone().map(|partition| (partition, &self.batch[..]));
-            produce::put_request(out, 9, acks, 60_000, TopicRef::Name(TOPIC), batches);
-        }));
-        let (_, body) = read_response_header(response, ApiKey::Produce, 9).expect("a header");
-        let mut expected = self.indexes.start;
-        let read = produce::read_response(body, 9, |_, partition, error, offset| {
-            assert_eq!((partition, error, offset), (expected, ErrorCode::None, self.end_offset));
-            expected += 1;
-        });
-        assert_eq!((read.ok(), expected), (Some(0), self.indexes.end));
-        self.end_offset += self.records_per_batch;
-    }
-
-    /// Reads the next `batches` of every partition. A broker that returns less than the limit pays
-    /// for further requests.
-    fn consume(&mut self, client: &mut Client, batches: i64) {
-        let end = self.fetch_offset + batches * self.records_per_batch;
-        while self.fetch_offset < end {
-            let missing = (end - self.fetch_offset) / self.records_per_batch;
-            self.fetch_offset = self.fetch(client, self.fetch_offset, missing as usize);
-        }
-    }
-
-    /// Fetches up to `batches` from every partition, and returns the next offset.
-    fn fetch(&self, client: &mut Client, offset: i64, batches: usize) -> i64 {
-        let positions: Vec<_> =
-            self.indexes.clone().map(|partition| FetchPosition { partition, offset }).collect();
-        let bytes = batches * self.batch.len();
-        let limits = FetchLimits { partition_max_bytes: bytes as i32, ..FETCH_LIMITS };
-        let response = client.exchange(&frame(ApiKey::Fetch, 12, |out| {
-            fetch::put_request(out, 12, limits, TOPIC, TopicId::ZERO, &positions);
-        }));
-        let (_, body) = read_response_header(response, ApiKey::Fetch, 12).expect("a header");
-        let mut ends = Vec::new();
-        let read = fetch::read_response(body, 12, |fetched| {
-            assert_eq!(fetched.error, ErrorCode::None);
-            assert!(fetched.records.len() >= self.batch.len(), "the response has a batch");
-            let mut next = offset;
-            for batch in fetched.records.chunks_exact(self.batch.len()) {
-                let is_intact = batch[ASSIGNED_BYTES..] == self.batch[ASSIGNED_BYTES..];
-                assert!(is_intact && batch[..8] == next.to_be_bytes(), "wrong batch at {next}");
-                next += self.records_per_batch;
-            }
-            ends.push(next);
-        });
-        assert_eq!((read.ok(), ends.len()), (Some(ErrorCode::None), positions.len()));
-        ends[0]
     }
 }

@@ -1,6 +1,8 @@
-// Preloaded into a broker under callgrind. From the first connection on, it nearly stops the
-// monotonic clock and the timer. Otherwise time slices would expire and periodic tasks would run far
-// more often per request than in production, by an amount that depends on the machine's load.
+// Preloaded into a broker under callgrind. From the first connection after the file in
+// $SLOW_CLOCK_FILE appears, it nearly stops the monotonic clock and the timer. Otherwise time slices
+// would expire and periodic tasks would run far more often per request than in production, by an
+// amount that depends on the machine's load.
+#include <stdlib.h>
 #include <sys/syscall.h>
 #include <sys/timerfd.h>
 #include <time.h>
@@ -8,7 +10,7 @@
 
 enum { FACTOR = 10000, SECOND_NS = 1000000000 };
 
-// The time of the first connection, or 0.
+// The time of that connection, or 0.
 static _Atomic long long slowed_at_ns;
 
 static long long to_ns(struct timespec time) {
@@ -41,7 +43,8 @@ int timerfd_settime(int timer, int flags, const struct itimerspec *value, struct
 int accept4(int listener, void *address, void *length, int flags) {
     int socket = syscall(SYS_accept4, listener, address, length, flags);
     struct timespec now;
-    if (socket >= 0 && !slowed_at_ns && clock_gettime(CLOCK_MONOTONIC, &now) == 0) {
+    if (socket >= 0 && !slowed_at_ns && access(getenv("SLOW_CLOCK_FILE"), F_OK) == 0 &&
+        clock_gettime(CLOCK_MONOTONIC, &now) == 0) {
         slowed_at_ns = to_ns(now);
     }
     return socket;

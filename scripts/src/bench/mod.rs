@@ -2,6 +2,7 @@
 
 pub(crate) mod backends;
 pub(crate) mod comparison;
+mod criterion;
 pub(crate) mod deployment;
 pub(crate) mod disks;
 pub(crate) mod failover;

@@ -62,6 +62,11 @@ impl Edit {
         self.entry.get(key)?.as_str()
     }
 
+    pub(crate) fn texts(&self, key: &str) -> Vec<&str> {
+        let list = self.entry.get(key).and_then(toml::Value::as_array);
+        list.into_iter().flatten().filter_map(toml::Value::as_str).collect()
+    }
+
     pub(crate) fn number(&self, key: &str) -> Option<i64> {
         self.entry.get(key)?.as_integer()
     }

@@ -50,10 +50,13 @@ fn prove(check: &str, rounds: usize) -> Done {
     };
     let mut faults: Vec<_> = false_alarms.iter().map(|one| format!("false alarm: {one}")).collect();
     for slow_down in &slow_downs {
-        let prefix = format!("{}: ", slow_down.text("noticed_in").unwrap_or_default());
-        match found.iter().find(|found| found.starts_with(&prefix)) {
-            Some(found) => println!("    detected: {}\n        {found}", slow_down.name),
-            None => faults.push(format!("missed: {}", slow_down.name)),
+        let (name, places) = (&slow_down.name, slow_down.texts("noticed_in"));
+        faults.extend(places.is_empty().then(|| format!("{name}: noticed_in lists nothing")));
+        for place in places {
+            match found.iter().find(|found| found.starts_with(&format!("{place}: "))) {
+                Some(found) => println!("    detected: {name}\n        {found}"),
+                None => faults.push(format!("missed in {place}: {name}")),
+            }
         }
     }
     if faults.is_empty() { Ok(()) } else { Err(faults.join("; ")) }

@@ -2,8 +2,13 @@
 
 use crate::support::source_edits::{Edit, copy_checkout};
 use crate::support::steps::{self, capture, top};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use testkit::Command;
+
+/// The dependencies of the library `benches` and of `benches/serve.rs`.
+const CRATES: &str = "broker config model partition runtime storage testkit wire";
+/// Optimizes the added package as much as `benches`.
+const OPTIMIZED: &str = "--config=profile.release.package.compared.opt-level=3";
 
 /// A copy of the workspace that builds with the checkout's compiler, profiles, lock file and target
 /// directory, and so reuses its third-party crates.
@@ -41,28 +46,39 @@ impl SourceTree {
 
     /// Builds `weir serve` without the other subcommands, in the test profile.
     pub(super) fn broker(&self) -> Result<PathBuf, String> {
-        let main = top().join("benches/serve.rs").display().to_string();
-        self.build("serve", &main, "broker config", Profile::Test)
+        let main = top().join("benches/serve.rs");
+        self.build("serve", &main, "broker config", None, Profile::Test)
     }
 
     /// Builds the program `benches` in the test profile.
     pub(super) fn benches(&self) -> Result<PathBuf, String> {
-        let crates = "benches broker clap config libc model object_store runtime testkit wire";
-        self.build("benches", "../benches/src/main.rs", crates, Profile::Test)
+        let (benches, crates) =
+            (self.dir.join("benches"), format!("{CRATES} clap fake_store libc"));
+        self.build("benches", &benches.join("src/main.rs"), &crates, Some(&benches), Profile::Test)
     }
 
-    /// Builds the benchmark `hot_steps` in the release profile, without the broker.
+    /// Builds the checkout's benchmark `hot_steps` in the release profile, so that both sides of a
+    /// comparison run the same steps. If it needs an interface that this tree lacks, the tree's own
+    /// version of the benchmark is built.
     pub(super) fn hot_steps(&self) -> Result<PathBuf, String> {
-        let crates = "benches criterion model partition runtime wire";
-        self.build("hot-steps", "../benches/hot_steps.rs", crates, Profile::Release)
+        let build = |benches: &Path| {
+            let (main, crates) = (benches.join("hot_steps.rs"), format!("{CRATES} criterion"));
+            self.build("hot-steps", &main, &crates, Some(benches), Profile::Release)
+        };
+        build(&top().join("benches")).or_else(|why| {
+            println!("    the checkout's steps do not build in {}: {why}", self.name);
+            build(&self.dir.join("benches"))
+        })
     }
 
-    /// Adds a package with only `crates` as dependencies, and builds the file `main` in it.
+    /// Adds a package with only `crates` as dependencies and with the library in the folder
+    /// `benches`, and builds the file `main` in it.
     fn build(
         &self,
         program: &str,
-        main: &str,
+        main: &Path,
         crates: &str,
+        benches: Option<&Path>,
         profile: Profile,
     ) -> Result<PathBuf, String> {
         let program = format!("{program}-{}", self.name);
@@ -70,7 +86,7 @@ impl SourceTree {
         for (file, text) in [
             ("Cargo.toml", workspace_manifest(&self.manifest, &checkout, &self.name)?),
             ("Cargo.lock", steps::read(&top().join("Cargo.lock"))?),
-            ("compared/Cargo.toml", package_manifest(&program, main, crates)),
+            ("compared/Cargo.toml", package_manifest(&program, main, crates, benches)),
         ] {
             steps::write(&self.dir.join(file), &text)?;
         }
@@ -78,9 +94,11 @@ impl SourceTree {
         let (verb, flags, folder) = match profile {
             // For an example of these packages, cargo selects the features of `cargo test`.
             Profile::Test => ("build", vec!["--workspace", "--exclude=comparators"], "debug"),
-            Profile::Release => {
-                ("rustc", vec!["--release", "--package=compared", "--", &align], "release")
-            }
+            Profile::Release => (
+                "rustc",
+                vec!["--release", "--package=compared", OPTIMIZED, "--", &align],
+                "release",
+            ),
         };
         let (target, manifest) = (steps::target_dir()?, self.dir.join("Cargo.toml"));
         // In the gate, the build gets the processor time that the tests leave.
@@ -112,18 +130,16 @@ fn workspace_manifest(own: &str, checkout: &str, name: &str) -> Result<String, S
     edited().ok_or(format!("{name}: Cargo.toml must have a version and end with the profiles"))
 }
 
-fn package_manifest(program: &str, main: &str, crates: &str) -> String {
+fn package_manifest(program: &str, main: &Path, crates: &str, benches: Option<&Path>) -> String {
     let mut text = format!(
         "package = {{ name = \"compared\", version.workspace = true, edition.workspace = true }}\n\
          example = [{{ name = {program:?}, path = {main:?} }}]\n"
     );
-    for name in crates.split(' ') {
-        text += &match name {
-            // The library needs few crates, whereas its own package depends on the broker.
-            "benches" => "lib = { name = \"benches\", path = \"../benches/src/lib.rs\" }\n".into(),
-            _ => format!("dependencies.{name}.workspace = true\n"),
-        };
+    if let Some(benches) = benches {
+        text +=
+            &format!("lib = {{ name = \"benches\", path = {:?} }}\n", benches.join("src/lib.rs"));
     }
+    text.extend(crates.split(' ').map(|name| format!("dependencies.{name}.workspace = true\n")));
     text
 }
 

@@ -1,7 +1,8 @@
 //! Compares the times of the hot steps in two builds, with criterion.
 
 use super::source_tree::SourceTree;
-use crate::support::steps::{Done, capture};
+use crate::bench::criterion::{self, Benchmark};
+use crate::support::steps::{self, Done, capture};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use testkit::Command;
@@ -40,18 +41,19 @@ pub(super) fn regressions(
         for side in [pair % 2, 1 - pair % 2] {
             times[side] = times_ns([before, after][side])?;
         }
-        for (step, before) in &times[0] {
-            ratios
-                .entry(step.clone())
-                .or_default()
-                .extend(times[1].get(step).map(|after| after / before));
+        for (step, after) in &times[1] {
+            let ratio = times[0].get(step).map(|before| after / before);
+            ratios.entry(step.clone()).or_default().extend(ratio);
         }
+    }
+    if ratios.values().all(Vec::is_empty) {
+        return Err("the two builds have no step in common".to_owned());
     }
     println!("    time after over time before: median (quartiles)");
     let mut found = Vec::new();
     for (step, ratios) in ratios {
         if ratios.is_empty() {
-            println!("    skipped: {step}: the checkout has no such step");
+            println!("    skipped: {step}: the other commit has no such step");
             continue;
         }
         let [low, median, high] = quartiles(ratios);
@@ -64,25 +66,25 @@ pub(super) fn regressions(
 }
 
 /// Returns the time of each step in the fastest sample of a short criterion run, because other
-/// processes can only add time.
+/// processes can only add time. The files are in memory and all processes share one processor, so
+/// that the time is that of the code, and not that of the disk or of waking another core.
 fn times_ns(program: &Path) -> Result<BTreeMap<String, f64>, String> {
-    let home = testkit::TempDir::default();
-    let mut criterion = Command::new(program);
-    criterion.args(["--bench", "--noplot", "--nresamples=1001", "--sample-size=20"]);
-    criterion.args(["--warm-up-time=0.01", "--measurement-time=0.04"]);
-    capture(criterion.env("CRITERION_HOME", home.path()))?;
-    let step = |entry: std::fs::DirEntry| {
-        let json = |name: &str| -> Option<serde_json::Value> {
-            serde_json::from_slice(&std::fs::read(entry.path().join("new").join(name)).ok()?).ok()
-        };
-        let (bench, samples) = (json("benchmark.json")?, json("sample.json")?);
-        let samples = samples["times"].as_array()?.iter().zip(samples["iters"].as_array()?);
-        let times = samples.filter_map(|(time, runs)| Some(time.as_f64()? / runs.as_f64()?));
-        Some((bench["full_id"].as_str()?.to_owned(), times.min_by(f64::total_cmp)?))
-    };
-    let entries = std::fs::read_dir(home.path()).map_err(|error| error.to_string())?;
-    let times: BTreeMap<_, _> = entries.flatten().filter_map(step).collect();
-    if times.is_empty() { Err("criterion left no times".to_owned()) } else { Ok(times) }
+    let home = testkit::TempDir::under(Path::new("/dev/shm"));
+    let mut run = Command::new("taskset");
+    run.args(["--cpu-list", &first_processor()?]).arg(program);
+    run.args(["--bench", "--noplot", "--nresamples=1001", "--sample-size=12"]);
+    run.args(["--warm-up-time=0.02", "--measurement-time=0.04"]);
+    capture(run.env("CRITERION_HOME", home.path()).env("TMPDIR", home.path()))?;
+    let fastest = |one: Benchmark| (one.name, one.samples_ns.into_iter().fold(f64::MAX, f64::min));
+    Ok(criterion::read(home.path())?.into_iter().map(fastest).collect())
+}
+
+/// The first processor on which this process may run.
+fn first_processor() -> Result<String, String> {
+    let status = steps::read(Path::new("/proc/self/status"))?;
+    let allowed = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
+    let first = allowed.and_then(|list| list.trim().split(['-', ',']).next());
+    Ok(first.unwrap_or("0").to_owned())
 }
 
 fn quartiles(mut ratios: Vec<f64>) -> [f64; 3] {

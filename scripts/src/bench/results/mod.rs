@@ -4,6 +4,7 @@
 //! scenario in `results/`, and the figures in `docs/performance.md`. Never: a figure without its
 //! command, version, commit, source hash and machine.
 
+pub(crate) mod benches;
 pub(crate) mod comparisons;
 pub(crate) mod measurements;
 pub(crate) mod origin;

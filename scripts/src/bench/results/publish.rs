@@ -3,12 +3,13 @@
 use crate::bench::comparison::fairness::ROUNDS_MIN;
 use crate::bench::comparison::suites::SUITES;
 use crate::bench::results::store::{ROUNDS_DEFAULT, Store};
-use crate::bench::results::{comparisons, measurements, origin, pages, plan_model, plans};
+use crate::bench::results::{benches, comparisons, measurements, origin, pages, plan_model, plans};
 use crate::support::steps::{self, Done, program};
 use std::time::Instant;
 
 /// The published scenarios that have a function of their own.
-const MEASURED: [(&str, fn(&Store) -> Done); 6] = [
+const MEASURED: [(&str, fn(&Store) -> Done); 7] = [
+    ("benches", benches::run),
     ("default", measurements::headline),
     ("plans", plans::run),
     ("plan-model", plan_model::run),
