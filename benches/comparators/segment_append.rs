@@ -152,7 +152,7 @@ fn segment_append(c: &mut Criterion) {
             // A benchmark that a filter excludes has no file.
             let Some(path) = path else { continue };
             let mut first = vec![0; BLOCK_BYTES];
-            let file = std::fs::File::open(path).expect("the file");
+            let file = std::fs::OpenOptions::new().read(true).open(path).expect("the file");
             file.read_exact_at(&mut first, 0).expect("a block");
             assert!(first.iter().all(|byte| *byte == 7), "{name} wrote the expected bytes");
         }
