@@ -46,8 +46,8 @@ const COMPUTING: &str = "instruction counts, simulations and slow unit tests (in
 pub(crate) const CLIENT_VERBS: [&[&str]; 3] = [&["compat"], &["procedures"], &["configurations"]];
 /// The xtask subcommand that compares instruction counts with the last release.
 pub(crate) const INSTRUCTIONS: &[&str] = &["bench", "--instructions"];
-/// The release in which clippy found nothing in `benches/comparators`.
-const COMPARATORS_LINTED_AT: &str = "d3aeaa57";
+/// A commit in which clippy found nothing in `benches/comparators`.
+const COMPARATORS_LINTED_AT: &str = "737e7f57";
 
 pub(crate) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)

@@ -1,11 +1,10 @@
 //! Proves that each regression check passes unchanged code and detects deliberate slow-downs.
 
-use super::source_tree::SourceTree;
+use super::source_tree::{SLOW_DOWNS, SourceTree};
 use super::{instructions, step_times, work_counts};
 use crate::support::source_edits;
 use crate::support::steps::Done;
 
-const SLOW_DOWNS: &str = "benches/slow_downs.toml";
 /// The regression checks, each with its own list in `SLOW_DOWNS`.
 pub(crate) const CHECKS: [&str; 3] = ["counts", "instructions", "times"];
 

@@ -1,10 +1,12 @@
 //! Builds the programs to compare from another commit, or from an edited copy of the checkout.
 
-use crate::support::source_edits::{Edit, copy_checkout};
+use crate::support::source_edits::{self, Edit, copy_checkout};
 use crate::support::steps::{self, capture, top};
 use std::path::{Path, PathBuf};
 use testkit::Command;
 
+/// The deliberate and the accepted slow-downs.
+pub(super) const SLOW_DOWNS: &str = "benches/slow_downs.toml";
 /// The dependencies of the library `benches` and of `benches/serve.rs`.
 const CRATES: &str = "broker config model partition runtime storage testkit wire";
 /// Optimizes the added package as much as `benches`.
@@ -36,6 +38,18 @@ impl SourceTree {
         steps::output("tar", &["-xf", &archive, "-C", &path])?;
         let _ = std::fs::remove_file(archive);
         Ok(Self { name, manifest: steps::read(&dir.join("Cargo.toml"))?, dir })
+    }
+
+    /// Applies the slow-downs that were accepted after this tree's commit.
+    pub(super) fn with_accepted_slow_downs(self) -> Result<Self, String> {
+        for edit in source_edits::read(SLOW_DOWNS, "accepted")? {
+            if edit.text("commit").is_some_and(|id| self.name.starts_with(&format!("commit-{id}")))
+            {
+                println!("    accepted since {}: {}", self.name, edit.name);
+                edit.apply(&self.dir)?;
+            }
+        }
+        Ok(self)
     }
 
     pub(super) fn of_checkout(name: &str, edits: &[Edit]) -> Result<Self, String> {

@@ -89,7 +89,9 @@ pub(crate) fn run(options: &Options) -> Done {
         origin::require_committed_sources()?;
     }
     let store = Store::open(options.rounds, options.trial, options.plan.clone())?;
-    steps::build_released()?;
+    if options.names != ["benches"] {
+        steps::build_released()?;
+    }
     let mut failures = Vec::new();
     for (name, measure) in scenarios().into_iter().filter(|(name, _)| options.selects(name)) {
         println!("==> results {name}");
@@ -107,6 +109,7 @@ pub(crate) fn run(options: &Options) -> Done {
     }
     let (loadgen, dir) = (program("loadgen"), store.root.join("results"));
     let indexed = pages::update_index(&store)
+        .and_then(|()| if loadgen.exists() { Ok(()) } else { steps::build_released() })
         .and_then(|()| steps::run(&loadgen.to_string_lossy(), &["site", &dir.to_string_lossy()]));
     failures.extend(indexed.err());
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
