@@ -21,6 +21,8 @@ fn broker(home: &Path) -> Broker {
         .args(["--weir.shards=1", "--weir.pin.threads=false", "--weir.scrub.interval.ms=0"])
         .args(["--weir.journal.bytes=25165824", "--weir.tail.cache.bytes=4194304"])
         .args(["--weir.fetch.linger.ms=0", "--weir.metrics.listen=127.0.0.1:0"])
+        // The records have a fixed timestamp, which is older than the default retention time.
+        .args(["--log.retention.ms=-1"])
 }
 
 /// Reads a backlog again and again from the page cache.
@@ -80,10 +82,13 @@ pub(super) fn produce_and_fetch(replicas: &Rc<Replicas>, acks: i16) -> Step {
     let mut client = Client::to(&replicas.cluster.nodes[0]);
     let mut partition = Partitions::new(index..index + 1, batch(16, 1000));
     partition.wait_for_leader(&mut client);
-    Box::new(move || {
+    let mut step = move || {
         let _running = &replicas;
         partition.produce(&mut client, acks);
         partition.consume(&mut client, 1);
         partition.consumed_bytes()
-    })
+    };
+    // The first step waits for the replica fetchers, and would spoil criterion's estimate.
+    step();
+    Box::new(step)
 }

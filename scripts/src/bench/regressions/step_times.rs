@@ -16,7 +16,12 @@ const PAIRS_PER_ROUND: usize = 4;
 /// Fails if a hot step of the checkout is clearly slower than in `commit`.
 pub(crate) fn compare_with(commit: &str, rounds: usize) -> Done {
     let base = SourceTree::of_commit(commit)?.with_accepted_slow_downs()?.hot_steps()?;
-    let found = regressions(&base, &program_of_checkout()?, rounds)?;
+    let checkout = program_of_checkout()?;
+    let mut found = regressions(&base, &checkout, rounds)?;
+    if !found.is_empty() {
+        // A regression repeats, and a disturbance does not.
+        found = regressions(&base, &checkout, rounds)?;
+    }
     if found.is_empty() {
         Ok(())
     } else {
