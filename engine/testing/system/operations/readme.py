@@ -64,7 +64,7 @@ def run(command, cleanup):
     if re.match(r"((echo|printf) [^|]*\| *)?weir (topic|produce|consume|group) ", command):
         return subprocess.check_output(["bash", "-eo", "pipefail", "-c", command], text=True)
     if command.startswith("cargo test"):
-        call = f'steps::run("cargo", &{json.dumps(command.split()[1:])})'
+        call = f'run_shown("cargo", &{json.dumps(command.split()[1:])},'
         gate = (TOP / "scripts/src/check/gate.rs").read_text()
         assert call in gate, f"the gate does not run the README's `{command}`"
     else:
