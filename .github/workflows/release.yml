@@ -1,5 +1,5 @@
 # A tag vVERSION builds, tests and publishes the archive, the Debian package and the container image,
-# for amd64 and arm64.
+# for amd64 and arm64. The image also goes to the GitHub registry of the repository's owner.
 name: release
 
 on:
@@ -46,7 +46,8 @@ jobs:
           rustup component add clippy rustfmt
           apt-get update
           apt-get install --yes --no-install-recommends \
-            curl default-jre-headless dpkg-dev iproute2 kcat openssl procps python3-venv systemd
+            curl default-jre-headless docker-registry dpkg-dev iproute2 jq kcat openssl procps \
+            python3-venv skopeo systemd
       # The tests install Compose and Helm with it.
       - uses: mamba-org/setup-micromamba@v2
         with:
@@ -76,6 +77,35 @@ jobs:
           name: release-${{ matrix.architecture }}
           path: target/publish
           if-no-files-found: error
+
+  # Only this job can write to the registry, and the only code of the repository that it runs is publish.sh.
+  image:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: read
+      packages: write
+    # The script reads a tag before it moves it, so two releases must not run it at the same time.
+    concurrency: release-image
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          sparse-checkout: deploy/image
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: release-*
+          merge-multiple: true
+          path: artifacts
+      - name: Push the image for both architectures
+        working-directory: artifacts
+        env:
+          TOKEN: ${{ github.token }}
+        run: |
+          sha256sum --check SHA256SUMS.*
+          ../deploy/image/publish.sh "ghcr.io/$GITHUB_REPOSITORY_OWNER/weir" "$GITHUB_ACTOR" \
+            "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" ./*.oci.tar <<<"$TOKEN"
 
   # Only this job can write to the repository, and it runs none of the repository's code.
   publish:

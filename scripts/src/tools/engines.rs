@@ -13,6 +13,12 @@ const ENGINES: [(&str, &str); 5] = [
     ("command -v iptables", "iptables"),
     ("test -x /usr/lib/podman/aardvark-dns", "netavark aardvark-dns"),
 ];
+/// Only the tests of `deploy/image/publish.sh` need these packages.
+const REGISTRY: [(&str, &str); 3] = [
+    ("command -v docker-registry", "docker-registry"),
+    ("command -v skopeo", "skopeo"),
+    ("command -v jq", "jq"),
+];
 const PROGRAMS: [(&str, &str); 2] =
     [("docker-compose", "docker-compose=5.5.1"), ("helm", "kubernetes-helm=4.2.0")];
 /// The variable by which the tests find each Testcontainers library, and its installer.
@@ -29,7 +35,8 @@ const TESTCONTAINERS: [(&str, fn() -> Result<PathBuf, String>); 4] = [
 pub(crate) fn tools() -> Vec<Tool> {
     let programs = PROGRAMS.map(|(name, package)| tool(move || conda::program(name, package)));
     let libraries = TESTCONTAINERS.map(|(_, install)| tool(install));
-    programs.into_iter().chain(libraries).chain([tool(|| debian::in_ci(&ENGINES))]).collect()
+    let packages = [tool(|| debian::in_ci(&ENGINES)), tool(|| debian::in_ci(&REGISTRY))];
+    programs.into_iter().chain(libraries).chain(packages).collect()
 }
 
 /// The variables with which the tests find their tools.
