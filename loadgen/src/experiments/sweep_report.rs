@@ -1,4 +1,4 @@
-//! The files of a sweep: its figures and caveats as JSON, CSV, Markdown and HTML.
+//! The files of a sweep: its figures and caveats as JSON, CSV, SVG, Markdown and HTML.
 
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::batch;
@@ -10,6 +10,7 @@ use crate::redaction;
 use crate::report::experiment::caveats;
 use crate::report::experiment::charts::{self, Axis};
 use crate::report::experiment::document::{Document, distinct};
+use crate::report::experiment::image;
 use crate::report::experiment::measures::Measure;
 use crate::report::experiment::point::{FIGURES, Point};
 use crate::report::output::{Output, pretty};
@@ -43,6 +44,7 @@ impl Sweep<'_> {
         });
         output.write("sweep.json", &pretty(&json))?;
         output.write("sweep.csv", &self.csv())?;
+        output.write("chart.svg", &image::svg(&self.axes, self.points))?;
         let varied = self.axes.iter().map(|of| format!("{} = {}; ", of.name, of.values.join(", ")));
         let runs = counted(f64::from(self.repeat), "run");
         let mut facts = vec![("Varied", format!("{}{runs} of each", varied.collect::<String>()))];
@@ -135,9 +137,9 @@ mod tests {
     use crate::report::experiment::point::Run;
     use runtime::fs::TemporaryDir;
 
-    /// The JSON, CSV, Markdown and HTML of a sweep whose options have these values. The first point
-    /// fell behind, and the lag is unknown.
-    fn files(values: &[&str]) -> [String; 4] {
+    /// The JSON, CSV, Markdown, SVG and HTML of a sweep whose options have these values. The first
+    /// point fell behind, and the lag is unknown.
+    fn files(values: &[&str]) -> [String; 5] {
         let values: Vec<Vec<String>> =
             values.iter().map(|list| list.split(',').map(str::to_owned).collect()).collect();
         let point = |number: usize| {
@@ -161,20 +163,44 @@ mod tests {
         };
         let dir = TemporaryDir::new(&std::env::temp_dir(), "sweep-report").unwrap();
         sweep.write(None, &Output::create(Some(dir.path()), "sweep").unwrap()).unwrap();
-        ["sweep.json", "sweep.csv", "report.md", "report.html"]
+        ["sweep.json", "sweep.csv", "report.md", "chart.svg", "report.html"]
             .map(|name| std::fs::read_to_string(dir.path().join(name)).unwrap())
     }
 
     #[test]
     fn every_file_of_a_sweep_keeps_the_bounds_and_caveats_of_its_runs() {
-        let bounds = ["\"end_to_end_p99_ms\": \">=\"", "e2e p99 >=7.000", ">=7.000", "&gt;=7.000"];
+        let bounds =
+            ["\"end_to_end_p99_ms\": \">=\"", "e2e p99 >=7.000", ">=7.000", "≥7 !", "&gt;=7.000"];
         let files = files(&["1,2"]);
         for (text, bound) in files.iter().zip(bounds) {
-            for caveat in [bound, "consumers fell behind", "the clock jumped"] {
-                assert!(text.contains(caveat), "{caveat}: {text}");
-            }
+            assert!(text.contains(bound) && text.contains("consumers fell behind"), "{text}");
+            assert!(text.starts_with("<svg") || text.contains("the clock jumped"), "{text}");
         }
         assert!(files[1].contains("fell behind\",0,0.0,0.0,,,,7.000,,"), "{}", files[1]);
+    }
+
+    #[test]
+    fn image_holds_every_chart_without_an_overlap_a_link_or_markup_from_a_label() {
+        let wide = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20";
+        for values in [&["<b>,&,\u{1}"][..], &[wide], &["1,2", wide], &["1,2", "1,2", "a,b"]] {
+            let [.., image, page] = files(values);
+            assert!(!["href", "<b>", "&<", "\u{1}", "NaN"].iter().any(|it| image.contains(it)));
+            let place = |tag: &str| {
+                ["x", "y", "width", "height"].map(|name| {
+                    let rest = tag.split('>').next().unwrap().split_once(&format!(" {name}=\""));
+                    rest.map_or(0, |rest| rest.1.split('"').next().unwrap().parse::<u32>().unwrap())
+                })
+            };
+            let places: Vec<_> = image.split("<svg").skip(1).map(place).collect();
+            let ([.., right, bottom], charts) = (places[0], &places[1..]);
+            assert_eq!(charts.len(), page.matches("<svg").count());
+            for (at, [x, y, width, height]) in charts.iter().enumerate() {
+                assert!(x + width <= right && y + height <= bottom, "{image}");
+                assert!(
+                    charts[at + 1..].iter().all(|to| to[0] >= x + width || to[1] >= y + height)
+                );
+            }
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::caveats::{self, Caveat};
 use super::measures::{Measure, Reading};
-use super::point::{Point, main_lag, main_latency, size_measures};
+use super::point::{Point, Run, main_lag, main_latency, size_measures};
 use crate::report::charts::escape;
 use std::fmt::Write as _;
 
@@ -25,18 +25,62 @@ pub(crate) struct Axis<'a> {
     pub(crate) values: &'a [String],
 }
 
-/// Draws one chart for each figure, with throughput, latency and lag in the first row. `points` has
-/// every combination of the values of `axes`, and the last axis changes fastest.
+/// The chart of one figure.
+pub(super) struct Chart {
+    kind: &'static str,
+    title: String,
+    size: (f64, f64),
+    body: String,
+}
+
+impl Chart {
+    /// The width and the height at which the chart is shown.
+    pub(super) fn shown(&self) -> (f64, f64) {
+        let (width, height) = self.size;
+        if width <= SHRUNK_WIDTH_MAX { (WIDTH, height * WIDTH / width) } else { self.size }
+    }
+
+    /// The `svg` element, with the attributes that place it.
+    pub(super) fn element(&self, place: &str) -> String {
+        let Self { kind, title, size: (width, height), body } = self;
+        format!(
+            "<svg class=\"{kind}\" {place} viewBox=\"0 0 {width:.0} {height:.0}\" role=\"group\" \
+             aria-label=\"{title}\">{body}</svg>"
+        )
+    }
+}
+
+/// The charts and their legend as HTML, with throughput, latency and lag in the first row.
 pub(crate) fn all(axes: &[Axis<'_>], points: &[Point]) -> String {
-    use Measure::{Acknowledged, BrokerCpu, Consumed, EndToEnd, MaxLag, Produce};
+    let element =
+        |chart: Chart| chart.element(&format!("style=\"width:{:.0}px\"", chart.shown().0));
+    let charts: String = draw(axes, points, true).into_iter().map(element).collect();
+    let entries = legend(axes, points).into_iter().map(|(class, words)| match class {
+        Some(class) => format!("<span><i class=\"{class}\"></i>{words}</span>"),
+        None => format!("<span>{words}</span>"),
+    });
+    format!(
+        "<p class=\"legend\"><span>Each value links to its run's latency histogram.</span>{}</p>\
+         <div class=\"charts\">{charts}</div>",
+        entries.collect::<String>()
+    )
+}
+
+/// Draws one chart for each figure. `points` has every combination of the values of `axes`, and the
+/// last axis changes fastest.
+pub(super) fn draw(axes: &[Axis<'_>], points: &[Point], has_links: bool) -> Vec<Chart> {
+    use Measure::{Acknowledged, BrokerCpu, CompressionRatio, Consumed, EndToEnd};
+    use Measure::{LoadgenCpu, MaxLag, Produce};
     let first = [Acknowledged, main_latency(points), main_lag(points)];
     let mut others = size_measures(points);
     others.extend(points.iter().any(|point| point.failure().is_some()).then_some(Consumed));
     others.extend([EndToEnd("p50"), EndToEnd("p99"), Produce("p99"), MaxLag, BrokerCpu]);
+    // The clients compress and decompress, so their CPU time is the cost of a codec.
+    others.extend(others.contains(&CompressionRatio).then_some(LoadgenCpu));
     others.retain(|of| !first.contains(of) && points.iter().any(|one| one.median(*of).is_some()));
-    let varied: Vec<_> = axes.iter().copied().filter(|axis| axis.values.len() > 1).collect();
+    let varied = varied(axes);
     let draw = |measure| {
-        let plot = Plot { measure, points };
+        let plot = Plot { measure, points, has_links };
         match varied[..] {
             [] => plot.bars(axes[0]),
             [axis] if is_rising(axis.values) => plot.curve(axis),
@@ -44,8 +88,11 @@ pub(crate) fn all(axes: &[Axis<'_>], points: &[Point]) -> String {
             [rows, columns, ref panels @ ..] => plot.heat_maps(rows, columns, panels),
         }
     };
-    let charts: String = first.into_iter().chain(others).map(draw).collect();
-    format!("{}<div class=\"charts\">{charts}</div>", legend(points, varied.len() > 1))
+    first.into_iter().chain(others).map(draw).collect()
+}
+
+fn varied<'a>(axes: &[Axis<'a>]) -> Vec<Axis<'a>> {
+    axes.iter().copied().filter(|axis| axis.values.len() > 1).collect()
 }
 
 /// Whether the values are at least three numbers in ascending order, which a curve can connect.
@@ -68,30 +115,25 @@ fn style(is_valid: bool, has_failed: bool) -> (&'static str, &'static str) {
     }
 }
 
-fn legend(points: &[Point], has_heat_maps: bool) -> String {
+/// The entries of the legend, each with the CSS class of its colour if it has one.
+pub(super) fn legend(axes: &[Axis<'_>], points: &[Point]) -> Vec<(Option<&'static str>, String)> {
     let valid = points.iter().filter(|point| point.is_valid());
     let mut failures: Vec<_> = valid.filter_map(Point::failure).map(Caveat::label).collect();
     failures.sort_unstable();
     failures.dedup();
-    let mut out =
-        "<p class=\"legend\"><span>Each value links to its run's latency histogram.</span>"
-            .to_owned();
-    if has_heat_maps {
-        out += "<span>A stronger colour is a higher value.</span>";
-    }
-    if !failures.is_empty() {
-        let _ = write!(out, "<span><i class=\"failed\"></i>! {}</span>", failures.join(", or "));
-    }
-    if points.iter().flat_map(|point| &point.runs).any(|run| !run.is_counted) {
-        out += "<span><i class=\"void\"></i>? invalid or not counted</span>";
-    }
-    if points.iter().any(|point| point.runs.len() > 1) {
-        out += "<span>Values are medians, and small dots are single runs.</span>";
-    }
-    out + "</p>"
+    let has_void = points.iter().flat_map(|point| &point.runs).any(|run| !run.is_counted);
+    let has_dots = points.iter().any(|point| point.runs.len() > 1);
+    let entries = [
+        (varied(axes).len() > 1, None, "A stronger colour is a higher value."),
+        (!failures.is_empty(), Some("failed"), &format!("! {}", failures.join(", or "))),
+        (has_void, Some("void"), "? invalid or not counted"),
+        (has_dots, None, "Values are medians, and small dots are single runs."),
+    ];
+    let shown = entries.into_iter().filter(|(applies, ..)| *applies);
+    shown.map(|(_, class, words)| (class, words.to_owned())).collect()
 }
 
-fn text(class: &str, x: f64, y: f64, content: &str) -> String {
+pub(super) fn text(class: &str, x: f64, y: f64, content: &str) -> String {
     format!("<text class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\">{}</text>", escape(content))
 }
 
@@ -129,6 +171,7 @@ impl Scale {
 struct Plot<'p> {
     measure: Measure,
     points: &'p [Point],
+    has_links: bool,
 }
 
 impl Plot<'_> {
@@ -174,7 +217,14 @@ impl Plot<'_> {
         let reading = point.median(self.measure);
         let (class, _) = style(point.is_valid() && reading.is_some(), point.failure().is_some());
         let title = self.tooltip(&point.name, reading, &point.caveat_labels());
-        format!("<a class=\"{class}\" href=\"{}\">{title}{shapes}</a>", run.histogram_url())
+        self.mark(class, run, &(title + shapes))
+    }
+
+    fn mark(&self, class: &str, run: &Run, content: &str) -> String {
+        match self.has_links {
+            true => format!("<a class=\"{class}\" href=\"{}\">{content}</a>", run.histogram_url()),
+            false => format!("<g class=\"{class}\">{content}</g>"),
+        }
     }
 
     /// One dot for each run of a repeated point, at the position that `place` gives its value.
@@ -184,28 +234,24 @@ impl Plot<'_> {
             let Some(reading) = self.measure.of(&run.result) else { continue };
             let has_failed = Caveat::all_of(&run.result).into_iter().any(Caveat::is_failure);
             let ((class, _), (x, y)) = (style(run.is_counted, has_failed), place(reading.value));
-            let _ = write!(
-                out,
-                "<a class=\"{class}\" href=\"{}\">{}<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\"/></a>",
-                run.histogram_url(),
-                self.tooltip(&name, Some(reading), &caveats::verdict(&run.result))
-            );
+            let title = self.tooltip(&name, Some(reading), &caveats::verdict(&run.result));
+            let dot = format!("{title}<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\"/>");
+            out += &self.mark(class, run, &dot);
         }
         out
     }
 
-    fn svg(&self, kind: &str, (width, height): (f64, f64), scale: &Scale, body: &str) -> String {
+    fn chart(&self, kind: &'static str, size: (f64, f64), scale: &Scale, body: &str) -> Chart {
         let (title, unit) = self.measure.title_and_unit();
-        let shown = if width <= SHRUNK_WIDTH_MAX { WIDTH } else { width };
         let log = if scale.log_from.is_some() { ", log scale" } else { "" };
-        format!(
-            "<svg class=\"{kind}\" style=\"width:{shown:.0}px\" viewBox=\"0 0 {width:.0} {height:.0}\" \
-             role=\"group\" aria-label=\"{title}\"><text y=\"14\"><tspan class=\"title\">{title}</tspan>\
-             <tspan dx=\"8\">{unit}{log}</tspan></text>{body}</svg>"
-        )
+        let body = format!(
+            "<text y=\"14\"><tspan class=\"title\">{title}</tspan>\
+             <tspan dx=\"8\">{unit}{log}</tspan></text>{body}"
+        );
+        Chart { kind, title, size, body }
     }
 
-    fn bars(&self, axis: Axis<'_>) -> String {
+    fn bars(&self, axis: Axis<'_>) -> Chart {
         let scale = Scale { log_from: None, ..self.scale() };
         let left = width_of(axis.values) + 10.0;
         let span = WIDTH - left - self.value_width() - 6.0;
@@ -220,11 +266,11 @@ impl Plot<'_> {
             body += &self.dots(point, |value| (left + scale.at(value) * span, y + 25.0));
             y += ROW_HEIGHT + 4.0;
         }
-        self.svg("bars", (WIDTH, y), &scale, &body)
+        self.chart("bars", (WIDTH, y), &scale, &body)
     }
 
     /// Draws the values at even distances, because sweeps usually multiply a setting in each step.
-    fn curve(&self, axis: Axis<'_>) -> String {
+    fn curve(&self, axis: Axis<'_>) -> Chart {
         let (scale, count, bottom) = (self.scale(), self.points.len() as f64, 176.0);
         let step = (WIDTH / count).max(self.value_width()).max(width_of(axis.values) + 8.0);
         let height = |share: f64| bottom - share * (bottom - TOP - 22.0);
@@ -247,11 +293,11 @@ impl Plot<'_> {
             "<path class=\"grid\" d=\"M0 {bottom}H{width:.0}\"/><path class=\"line\" d=\"{path}\"/>{marks}{}",
             text("middle", width / 2.0, bottom + 34.0, axis.name)
         );
-        self.svg("curve", (width, bottom + 40.0), &scale, &body)
+        self.chart("curve", (width, bottom + 40.0), &scale, &body)
     }
 
     /// Draws one heat map for each combination of the values of `panels`, all on one scale.
-    fn heat_maps(&self, rows: Axis<'_>, columns: Axis<'_>, panels: &[Axis<'_>]) -> String {
+    fn heat_maps(&self, rows: Axis<'_>, columns: Axis<'_>, panels: &[Axis<'_>]) -> Chart {
         let (scale, count) = (self.scale(), columns.values.len());
         let left = width_of(rows.values).max(width_of([rows.name])) + 8.0;
         let needed = self.value_width().max(width_of(columns.values) + 4.0);
@@ -285,7 +331,7 @@ impl Plot<'_> {
             }
             y += 6.0;
         }
-        self.svg("heat-map", (width, y), &scale, &body)
+        self.chart("heat-map", (width, y), &scale, &body)
     }
 
     fn cell(&self, point: &Point, scale: &Scale, (x, y): (f64, f64), width: f64) -> String {

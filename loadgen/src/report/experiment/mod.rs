@@ -6,5 +6,6 @@
 pub(crate) mod caveats;
 pub(crate) mod charts;
 pub(crate) mod document;
+pub(crate) mod image;
 pub(crate) mod measures;
 pub(crate) mod point;

@@ -13,7 +13,8 @@ use std::path::Path;
 const DEPTH_MAX: usize = 4;
 /// A folder with one of these files and no result.json holds the runs of one experiment.
 const EXPERIMENT_FILES: [&str; 5] =
-    ["search.json", "sweep.json", "compare.json", "durability.json", "report.html"];
+    ["search.json", SWEEP_FILE, "compare.json", "durability.json", "report.html"];
+const SWEEP_FILE: &str = "sweep.json";
 
 /// A folder with a result.
 pub(super) struct Folder {
@@ -37,7 +38,8 @@ pub(super) struct Inventory {
     pub(super) comparisons: Vec<(Folder, Comparison)>,
     /// The contents of each plan.json.
     pub(super) plans: Vec<(Folder, Value)>,
-    /// Experiments with their runs, and folders that have only a README.md.
+    pub(super) sweeps: Vec<(Folder, Vec<Run>)>,
+    /// Other experiments with their runs, and folders that have only a README.md.
     pub(super) others: Vec<(Folder, Vec<Run>)>,
     /// One message per file that could not be read.
     pub(super) unreadable: Vec<String>,
@@ -84,7 +86,8 @@ impl Inventory {
     }
 
     pub(super) fn count(&self) -> usize {
-        self.runs.len() + self.comparisons.len() + self.plans.len() + self.others.len()
+        let experiments = self.sweeps.len() + self.others.len();
+        self.runs.len() + self.comparisons.len() + self.plans.len() + experiments
     }
 
     fn visit(&mut self, dir: &Path, name: &str, depth: usize) {
@@ -110,7 +113,8 @@ impl Inventory {
         } else if EXPERIMENT_FILES.into_iter().any(has) {
             let first = self.runs.len();
             self.descend(dir, name, depth);
-            self.others.push((folder, self.runs.split_off(first)));
+            let kind = if has(SWEEP_FILE) { &mut self.sweeps } else { &mut self.others };
+            kind.push((folder, self.runs.split_off(first)));
         } else {
             self.others.extend(folder.readme.is_some().then_some((folder, Vec::new())));
             self.descend(dir, name, depth);

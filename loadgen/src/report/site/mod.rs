@@ -74,13 +74,13 @@ fn page(inventory: &Inventory) -> String {
         inventory.comparisons.iter().map(|one| comparison_section(one, !summary.is_empty()));
     let comparisons: String = comparisons.collect();
     let sections = [
-        ("Summary", summary),
+        ("Sweeps", inventory.sweeps.iter().map(other_result).collect()),
         ("Capacity plans", plans::section(&inventory.plans)),
+        ("Comparisons", summary + &comparisons),
         (
             if named.is_some() { "Headline run" } else { "Latest run" },
             headline.map(headline_run).unwrap_or_default(),
         ),
-        ("Comparisons", comparisons),
         ("Other results", inventory.others.iter().map(other_result).collect()),
         ("Single runs", runs::section(&others)),
         ("Trends", trends::section(runs)),
@@ -132,6 +132,7 @@ fn other_result((folder, runs): &(Folder, Vec<Run>)) -> String {
     let mut out = format!("<div class=\"folder\"><h3>{}</h3>", folder.link());
     out.extend(folder.readme.as_deref().map(readme::summary));
     out += &runs::losses(runs);
+    out.extend(folder.chart(&format!("Charts of {}", escape(&folder.name))));
     out.extend(folder.readme.as_deref().map(|text| readme::details("Details", text)));
     if !runs.is_empty() {
         let (count, table) = (counted(runs.len() as f64, "run"), runs::table(runs.iter()));
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn index_starts_with_the_summary_and_the_plans_lists_every_folder_and_links_only_to_reports() {
+    fn index_starts_with_the_sweeps_and_the_plans_lists_every_folder_and_links_only_to_reports() {
         let comparison = r#"{"format":"weir-comparison","title":"A<b>","sides":["W","K"],"rows":[],
             "version":1,"failures":["<TLS> failed"],"summary":[["Figure"],["<i>CPU"]]}"#;
         let page = page_of(&[
@@ -182,15 +183,20 @@ mod tests {
                 r#"{"format":"weir-loadgen-plan","brokers":7.0,"confidence":"at <5%"}"#,
             ),
             ("plan-small/report.html", ""),
+            ("sweep/README.md", "# sweep\n\nLag <grows>."),
+            ("sweep/chart.svg", ""),
+            ("sweep/sweep.json", "{}"),
         ]);
         let order = [
-            "&lt;i&gt;CPU",
-            "&lt;TLS&gt; failed",
+            "Lag &lt;grows&gt;.",
+            "sweep/chart.svg",
             "7 brokers",
             "at &lt;5%",
-            "id=\"headline-run",
+            "&lt;i&gt;CPU",
+            "&lt;TLS&gt; failed",
             "A&lt;b&gt;",
             "kafka/chart.svg",
+            "id=\"headline-run",
             "uses &lt;1 %",
             "bare",
             "broken",

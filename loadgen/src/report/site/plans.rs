@@ -27,12 +27,6 @@ fn card(folder: &Folder, plan: &Value) -> String {
     };
     let validation = escape(plan["confidence"].as_str().unwrap_or(validation));
     let winner = plan.get("recommended").unwrap_or(plan);
-    let count = |name: &str, what: &str| winner[name].as_f64().map(|count| counted(count, what));
-    let currency = winner["cost"]["currency"].as_str().unwrap_or_default();
-    let cost = winner["cost"]["per_month"].as_f64();
-    let cost = cost.map(|cost| format!("{} {currency} per month", thousands(cost)));
-    let figures = [count("brokers", "broker"), count("partitions", "partition"), cost];
-    let figures: Vec<String> = figures.into_iter().flatten().collect();
     let text = |name: &str| escape(plan[name].as_str().unwrap_or_default());
     let binding = winner["binding"].as_str().map(|name| format!("The limit is {}. ", escape(name)));
     let mut out = format!(
@@ -40,17 +34,34 @@ fn card(folder: &Folder, plan: &Value) -> String {
          <p><small>{}{validation}</small></p>",
         folder.link(),
         text("software"),
-        escape(&figures.join(", ")),
+        escape(&figures(winner)),
         text("workload"),
         binding.unwrap_or_default()
     );
-    if let Some(comparison) = plan["comparison"].as_str() {
-        let _ = write!(out, "<p>{}</p>", escape(comparison));
-    } else if let Some(tiering) = plan["tiering"]["summary"].as_str() {
-        let _ = write!(out, "<p><b>Tiered storage.</b> {}</p>", escape(tiering));
+    for other in [&plan["peer"], &plan["msk"]] {
+        if let Some(name) = other["software"].as_str() {
+            let _ = write!(out, "<p>{}: {}</p>", escape(name), escape(&figures(other)));
+        }
+    }
+    let details = match (plan["comparison"].as_str(), plan["tiering"]["summary"].as_str()) {
+        (Some(comparison), _) => Some(("Designs and bills", comparison)),
+        (None, tiering) => tiering.map(|summary| ("Tiered storage", summary)),
+    };
+    if let Some((label, text)) = details {
+        let _ = write!(out, "<details><summary>{label}</summary>{}</details>", escape(text));
     }
     for warning in plan["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         let _ = write!(out, "<p><small class=\"warning\">{}</small></p>", escape(warning));
     }
     out + "</div>"
+}
+
+/// The size and the cost of a design.
+fn figures(design: &Value) -> String {
+    let count = |name: &str, what: &str| design[name].as_f64().map(|count| counted(count, what));
+    let currency = design["cost"]["currency"].as_str().unwrap_or_default();
+    let cost = design["cost"]["per_month"].as_f64();
+    let cost = cost.map(|cost| format!("{} {currency} per month", thousands(cost)));
+    let figures = [count("brokers", "broker"), count("partitions", "partition"), cost];
+    figures.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
