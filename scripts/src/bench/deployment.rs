@@ -1,5 +1,6 @@
 //! Runs Weir or Apache Kafka on one node or on several combined nodes, from equivalent settings.
 
+use crate::bench::disks::Gp3Volume;
 use crate::bench::measure::{admin, cpu_s, proc_field};
 use crate::compat::security::certificates;
 use crate::support::kafka;
@@ -47,6 +48,15 @@ struct Addresses {
 impl Deployment {
     /// Starts `count` nodes with empty data directories, and returns when all of them serve.
     pub(crate) fn start(software: Software, count: usize) -> Result<Self, String> {
+        Self::start_on(None, software, count)
+    }
+
+    /// As [`Self::start`], with the data directories on `volume` if there is one.
+    pub(crate) fn start_on(
+        volume: Option<&Gp3Volume>,
+        software: Software,
+        count: usize,
+    ) -> Result<Self, String> {
         let home = top().join("target/deployments").join(format!("{software:?}").to_lowercase());
         let _ = std::fs::remove_dir_all(&home);
         let trust = format!(
@@ -60,7 +70,7 @@ impl Deployment {
             Ok(Addresses { plaintext, tls, controller })
         };
         let all = (0..count).map(free).collect::<Result<Vec<_>, String>>()?;
-        let commands = (0..count).map(|id| prepare(software, &home, id, &all));
+        let commands = (0..count).map(|id| prepare(software, &home, volume, id, &all));
         let commands = commands.collect::<Result<Vec<_>, _>>()?;
         let mut deployment = Self {
             software,
@@ -173,15 +183,19 @@ impl Drop for Deployment {
 fn prepare(
     software: Software,
     home: &Path,
+    volume: Option<&Gp3Volume>,
     id: usize,
     all: &[Addresses],
 ) -> Result<Command, String> {
     let (Addresses { plaintext, tls, controller }, count) = (&all[id], all.len());
     let clients = format!("PLAINTEXT://{plaintext},SSL://{tls}");
+    let data = volume.map_or(home.to_owned(), |volume| volume.path.join(format!("{software:?}")));
+    let launch = |name: &str| volume.map_or_else(|| Command::new(name), |on| on.command(name));
     let mut settings = format!(
-        "log.dirs={home}/{id}/data\nadvertised.listeners={clients}\nssl.keystore.type=PEM\n\
+        "log.dirs={data}/{id}/data\nadvertised.listeners={clients}\nssl.keystore.type=PEM\n\
          ssl.keystore.location={home}/server.pem\ngroup.initial.rebalance.delay.ms=0\n\
          default.replication.factor={count}\n",
+        data = data.display(),
         home = home.display()
     );
     settings += &match (software, count) {
@@ -199,7 +213,7 @@ fn prepare(
             settings += &format!("controller.quorum.bootstrap.servers={}\n", controllers.join(","));
         }
         write(&file, &settings)?;
-        let mut command = Command::new(program("weir"));
+        let mut command = launch(&program("weir").to_string_lossy());
         command.args(["serve", "--config"]).arg(file);
         return Ok(command);
     }
@@ -212,5 +226,5 @@ fn prepare(
         voters.collect::<Vec<_>>().join(",")
     );
     write(&file, &settings)?;
-    kafka::formatted_broker(&kafka::libs_of(kafka::NEWEST)?, &file, &[])
+    kafka::formatted_broker_in(&|| launch("java"), &kafka::libs_of(kafka::NEWEST)?, &file, &[])
 }

@@ -6,8 +6,10 @@ use crate::bench::spread::Spread;
 use crate::bench::{backends, disks, failover, generator, produce_latency, restart, scale, tiered};
 use crate::support::steps::{self, Done};
 
-pub(crate) const NAMES: [&str; 17] = [
+pub(crate) const NAMES: [&str; 19] = [
     "kafka",
+    "producers",
+    "gp3",
     "rates",
     "synchronous",
     "loads",

@@ -1,7 +1,7 @@
 //! Checks that the links, anchors and source files which the Markdown pages name exist, and that
-//! `results/` holds only current results which the pages cite.
+//! `results/` holds only current results which its index lists.
 
-use crate::bench::results::{comparisons, origin};
+use crate::bench::results::{comparisons, origin, pages as index, sweeps};
 use crate::support::steps::{files_ending, top};
 use regex_lite::Regex;
 use std::fs;
@@ -60,15 +60,20 @@ pub(crate) fn missing_sources(page: &str, sources: &[PathBuf]) -> Vec<String> {
     spans.filter(|code| code.ends_with(".rs") && !exists(code)).map(str::to_owned).collect()
 }
 
-/// Reports each folder of `results/` that `docs/performance.md` does not cite or that names no origin,
-/// each origin that the history contradicts, and each comparison that differs from its rounds.
+/// Reports each page of `results/` that the index does not list, that names no origin, has a broken
+/// link or differs from its stored data, and each origin that the history contradicts.
 pub(crate) fn stale_results() -> Vec<String> {
     let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
-    let (mut complaints, performance) =
-        (comparisons::complaints(), read(&top().join("docs/performance.md")));
-    let entries = fs::read_dir(top().join("results")).into_iter().flatten().flatten();
-    let folders = entries.map(|entry| entry.path()).filter(|path| path.is_dir());
-    let results: Vec<PathBuf> = folders.map(|folder| folder.join("README.md")).collect();
+    let (mut complaints, dir) = (comparisons::complaints(), top().join("results"));
+    let derived = sweeps::SWEEPS.iter().map(|sweep| (sweep.folder() + "/", sweep.page(&dir)));
+    for (folder, page) in derived.chain([(String::new(), index::index(&dir))]) {
+        let name = format!("results/{folder}README.md");
+        let is_stale = page.as_ref().is_ok_and(|page| *page != read(&top().join(&name)));
+        complaints.extend(page.err());
+        complaints.extend(is_stale.then(|| format!("{name}: run `cargo xtask results pages`")));
+    }
+    let (mut results, listed) = (files_ending(&dir, "md"), read(&dir.join("README.md")));
+    results.retain(|path| path.ends_with("README.md") && path.parent() != Some(&dir));
     let date = Regex::new(r"\d{4}-?\d\d-?\d\d").expect("the pattern is valid");
     for path in pages().iter().chain(&results) {
         let name = path.strip_prefix(top()).unwrap_or(path).to_string_lossy();
@@ -76,8 +81,12 @@ pub(crate) fn stale_results() -> Vec<String> {
         if results.contains(path) && verdicts.is_empty() {
             verdicts.push(Err("the page names no commit; run `cargo xtask results`".to_owned()));
         }
-        if results.contains(path) && !performance.contains(name.trim_end_matches("README.md")) {
-            verdicts.push(Err("docs/performance.md does not link to this folder".to_owned()));
+        if results.contains(path) && !listed.contains(&name.replacen("results/", "(", 1)) {
+            verdicts.push(Err("results/README.md does not link to this folder".to_owned()));
+        }
+        if results.contains(path) {
+            let links = broken_links(path, &read(path));
+            verdicts.extend(links.iter().map(|link| Err(format!("the link {link} is broken"))));
         }
         if results.contains(path) && date.is_match(&name) {
             verdicts.push(Err("the name has a date; keep one folder per scenario".to_owned()));

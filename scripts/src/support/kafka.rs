@@ -142,8 +142,18 @@ pub(crate) fn formatted_broker(
     file: &Path,
     format: &[&str],
 ) -> Result<Command, String> {
+    formatted_broker_in(&|| Command::new("java"), libs, file, format)
+}
+
+/// As [`formatted_broker`], with a function that returns the command of a JVM.
+pub(crate) fn formatted_broker_in(
+    java: &dyn Fn() -> Command,
+    libs: &Path,
+    file: &Path,
+    format: &[&str],
+) -> Result<Command, String> {
     let classes = format!("{}/*", libs.display());
-    let formatted = Command::new("java")
+    let formatted = java()
         .args(["-cp", &classes, "kafka.tools.StorageTool", "format", "-t"])
         .arg("MkU3OEVBNTcwNTJENDM2Qg")
         .args(format)
@@ -155,7 +165,7 @@ pub(crate) fn formatted_broker(
     if !formatted.is_ok_and(|status| status.success()) {
         return Err(format!("Apache Kafka cannot format the directory of {}", file.display()));
     }
-    let mut server = Command::new("java");
+    let mut server = java();
     server
         .args("-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20".split(' '))
         .args("-XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent".split(' '))

@@ -33,6 +33,8 @@ impl Metric {
     pub(crate) const DISK_WRITES: Self = Self::counted("Disk writes", "bytes per byte received");
     pub(crate) const DISK_READS: Self = Self::counted("Disk reads", "bytes per byte consumed");
     pub(crate) const MEMORY: Self = Self::counted("Resident memory", "MB");
+    /// The machine is saturated at this rate by definition, so that withholds no ratio.
+    pub(crate) const HIGHEST_RATE: Self = Self::counted("Highest sustained rate", "records/s");
     pub(crate) const P50: Self = Self::timed("End-to-end latency p50", "ms");
     pub(crate) const P99: Self = Self::timed("End-to-end latency p99", "ms");
     pub(crate) const WAIT_P50: Self = Self::timed("Producer's wait p50", "ms");

@@ -6,6 +6,7 @@
 pub(crate) mod charts;
 pub(crate) mod drivers;
 pub(crate) mod fairness;
+pub(crate) mod highest_rate;
 pub(crate) mod java_client;
 pub(crate) mod loads;
 pub(crate) mod rows;

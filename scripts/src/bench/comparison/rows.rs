@@ -56,7 +56,7 @@ impl Row {
             case: case.clone(),
             metric: metric.name.to_owned(),
             unit: metric.unit.to_owned(),
-            lower_is_better: metric != Metric::THROUGHPUT,
+            lower_is_better: ![Metric::THROUGHPUT, Metric::HIGHEST_RATE].contains(&metric),
             comparable: caveat.is_none(),
             caveat: caveat.map(str::to_owned),
             sustained,

@@ -2,16 +2,19 @@
 
 use crate::bench::comparison::drivers::{self, Drivers, Route};
 use crate::bench::comparison::fairness::{self, Metric, Outcome, Phase, Window};
+use crate::bench::comparison::highest_rate::{self, Offer};
 use crate::bench::comparison::loads::{DEFAULT, Driver, Load, Pattern};
 use crate::bench::comparison::rows::{Case, Comparison};
 use crate::bench::comparison::suites::{Extent, Method, RATES, Suite, WINDOW_MS};
 use crate::bench::deployment::{Deployment, Software};
+use crate::bench::disks::Gp3Volume;
 use crate::bench::saturation;
 use crate::bench::spread::figure;
 use crate::support::steps::{self, Done, top};
 use std::time::Instant;
 
 const SIDES: [Software; 2] = [Software::Weir, Software::Kafka];
+const WEIR: usize = 0;
 const KAFKA: usize = 1;
 /// While the JVM compiles, the CPU per record falls so slowly that shorter windows would look stable.
 const JIT_WINDOW_MS: u64 = 10_000;
@@ -34,12 +37,18 @@ pub(crate) fn run(suite: &Suite, extent: Extent<'_>) -> Result<Comparison, Strin
     if extent.only == ["startup"] {
         return Ok(comparison);
     }
-    let [weir, kafka] = SIDES.map(|software| Deployment::start(software, suite.nodes));
+    let volume = (suite.method == Method::OnGp3).then(Gp3Volume::mount).transpose()?;
+    let [weir, kafka] =
+        SIDES.map(|software| Deployment::start_on(volume.as_ref(), software, suite.nodes));
     let (sides, drivers, started) = ([weir?, kafka?], Drivers::default(), Instant::now());
     let mut run = Run { sides, extent, comparison, drivers, topics: 0, started };
     // The rate leaves CPU time to the compiler threads.
     let (rate, windows) = if suite.nodes == 1 { (50_000, 5) } else { (10_000, 8) };
     run.on_new_topic(&Load { rate: extent.scaled(rate), ..DEFAULT }, |run, load| {
+        if volume.is_some() {
+            // A new journal zeroes its space once, which would use up a slow disk in the rounds.
+            run.window(WEIR, Driver::Loadgen, load, JIT_WINDOW_MS)?;
+        }
         run.warm_up_jvm(load, Driver::Java, 2)?;
         run.warm_up_jvm(load, Driver::Loadgen, windows)
     });
@@ -47,7 +56,10 @@ pub(crate) fn run(suite: &Suite, extent: Extent<'_>) -> Result<Comparison, Strin
     for load in suite.loads.iter().filter(|load| extent.includes(load.name)) {
         match suite.method {
             Method::RisingRate => run.at_rising_rate(load),
-            method => run.at_common_rate(load, method == Method::Headline),
+            method => run.at_common_rate(load, method),
+        }
+        if suite.method == Method::HighestRate {
+            run.at_highest_rate(load);
         }
     }
     Ok(run.comparison)
@@ -163,12 +175,12 @@ impl Run<'_> {
     }
 
     /// Each driver starts at the rate that both brokers sustained with the previous one.
-    fn at_common_rate(&mut self, load: &Load, is_headline: bool) {
+    fn at_common_rate(&mut self, load: &Load, method: Method) {
         let mut rate = self.extent.scaled(load.rate);
         for &driver in load.drivers {
             let is_first = driver == load.drivers[0];
-            let (rounds, round_ms) = self.extent.rounds_of(is_headline && is_first);
-            let has_floor = is_headline && is_first && load.name == DEFAULT.name;
+            let (rounds, round_ms) = self.extent.rounds_of(method.has_long_rounds() && is_first);
+            let has_floor = method == Method::Headline && is_first && load.name == DEFAULT.name;
             self.on_new_topic(&Load { rate, ..*load }, |run, load| {
                 if is_first && load.has_own_code_path() {
                     run.warm_up_jvm(load, driver, 3)?;
@@ -187,6 +199,37 @@ impl Run<'_> {
                 run.add(load, driver, round_ms, &outcome);
                 Ok(())
             });
+        }
+    }
+
+    /// Each window has its own topic, because it can write several gigabytes.
+    fn at_highest_rate(&mut self, load: &Load) {
+        let (rounds, round_ms) = self.extent.rounds_of(true);
+        let start = Offer { rate: load.rate, producers: load.producers };
+        let found =
+            highest_rate::measure(start, rounds, |side, Offer { rate, producers }, phase| {
+                let duration_ms = if phase == Phase::Round { round_ms } else { WINDOW_MS };
+                let mut window = None;
+                self.on_new_topic(&Load { rate, producers, ..*load }, |run, load| {
+                    window = Some(run.window(side, Driver::Loadgen, load, duration_ms)?);
+                    Ok(())
+                });
+                window.ok_or_else(|| "a window failed".to_owned())
+            });
+        let (name, title) = (load.name.to_owned(), load.title);
+        match found {
+            Ok((outcome, [weir, kafka])) => {
+                let driver = Some(Driver::Loadgen.name().to_owned());
+                let case = Case { name, load: title.to_owned(), driver, rate: 0, round_ms };
+                self.comparison.add(&case, &outcome);
+                self.comparison.notes.push(format!(
+                    "{title}: at the highest rate, the number of producers was {weir} for Weir and \
+                     {kafka} for Kafka."
+                ));
+            }
+            Err(why) => {
+                self.comparison.failures.push(format!("{title} has no highest rate: {why}"))
+            }
         }
     }
 

@@ -20,8 +20,18 @@ pub(crate) enum Method {
     CommonRate,
     /// As `CommonRate`, in long rounds, and with the startup and the CPU floor.
     Headline,
+    /// As `CommonRate`, in long rounds, and each broker then runs at its highest sustained rate.
+    HighestRate,
+    /// As `CommonRate`, in long rounds, with the data on a modelled gp3 volume.
+    OnGp3,
     /// Each load runs at all `RATES`, until it overloads the broker.
     RisingRate,
+}
+
+impl Method {
+    pub(crate) fn has_long_rounds(self) -> bool {
+        matches!(self, Self::Headline | Self::HighestRate | Self::OnGp3)
+    }
 }
 
 pub(crate) struct Suite {
@@ -46,6 +56,20 @@ pub(crate) const SUITES: &[Suite] = &[
         title: "Weir and Apache Kafka on one node",
         method: Method::Headline,
         loads: loads::HEADLINE,
+        ..ONE_NODE
+    },
+    Suite {
+        name: "producers",
+        title: "The highest sustained rate and the tail latency, with several producers",
+        method: Method::HighestRate,
+        loads: &[loads::SEVERAL_WITH_FSYNC, loads::SEVERAL_WITHOUT_FSYNC],
+        ..ONE_NODE
+    },
+    Suite {
+        name: "gp3",
+        title: "One node on a modelled gp3 volume",
+        method: Method::OnGp3,
+        loads: &[loads::SEVERAL_WITH_FSYNC, loads::SEVERAL],
         ..ONE_NODE
     },
     Suite {
@@ -96,8 +120,8 @@ impl Extent<'_> {
     }
 
     /// The number of rounds, and the length of each.
-    pub(crate) fn rounds_of(&self, is_headline: bool) -> (usize, u64) {
-        match is_headline && !self.is_trial {
+    pub(crate) fn rounds_of(&self, is_long: bool) -> (usize, u64) {
+        match is_long && !self.is_trial {
             true => (self.rounds.max(HEADLINE_ROUNDS.0), HEADLINE_ROUNDS.1),
             false => (self.rounds, self.shortened(WINDOW_MS)),
         }
@@ -125,6 +149,17 @@ impl Suite {
         let general = [
             (extent.is_trial, "This is a trial at low rates. Its figures mean nothing."),
             (true, "By default, Weir acknowledges after fsync, and Kafka from the page cache."),
+            (
+                self.method == Method::HighestRate,
+                "For the highest sustained rate, each broker gets the number of producers that \
+                 serves it best. loadgen shares the cores, so both brokers would sustain more on a \
+                 machine of their own.",
+            ),
+            (
+                self.method == Method::OnGp3,
+                "The disk is a model of a gp3 volume with 1 ms of latency, 3,000 IOPS and 125 MiB/s, \
+                 under XFS. It has no jitter, and its process shares the cores.",
+            ),
             (self.nodes > 1, "CPU, memory and disk writes are sums over the nodes."),
             (
                 true,

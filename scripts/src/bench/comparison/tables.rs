@@ -1,22 +1,50 @@
 //! Renders a comparison as tables.
 
 use crate::bench::comparison::fairness::Metric;
-use crate::bench::comparison::loads::{CATCH_UP, DEFAULT, LIGHT, Load, WITH_FSYNC, WITHOUT_FSYNC};
+use crate::bench::comparison::loads::{CATCH_UP, DEFAULT, LIGHT, Load, WITH_FSYNC};
+use crate::bench::comparison::loads::{SEVERAL, SEVERAL_WITH_FSYNC, SEVERAL_WITHOUT_FSYNC};
 use crate::bench::comparison::rows::{Comparison, Row};
 use crate::bench::comparison::suites::HEADLINE_ROUNDS;
 use crate::bench::spread::{Spread, figure};
 use crate::support::steps::Done;
 
+/// Rows of the README that come from one suite.
+pub(crate) struct Headline {
+    pub(crate) suite: &'static str,
+    /// The words after the load in each row.
+    remark: &'static str,
+    rows: &'static [(Metric, Load)],
+}
+
 /// The rows of the README. They are fixed here, so that no result decides which ones appear.
-const HEADLINE: [(Metric, Load); 8] = [
-    (Metric::CPU, DEFAULT),
-    (Metric::CPU, WITH_FSYNC),
-    (Metric::CPU, CATCH_UP),
-    (Metric::P50, LIGHT),
-    (Metric::P50, WITH_FSYNC),
-    (Metric::P50, WITHOUT_FSYNC),
-    (Metric::DISK_WRITES, DEFAULT),
-    (Metric::MEMORY, DEFAULT),
+pub(crate) const HEADLINES: [Headline; 3] = [
+    Headline {
+        suite: "producers",
+        remark: ", several producers",
+        rows: &[
+            (Metric::HIGHEST_RATE, SEVERAL_WITH_FSYNC),
+            (Metric::HIGHEST_RATE, SEVERAL_WITHOUT_FSYNC),
+            (Metric::P99, SEVERAL_WITH_FSYNC),
+            (Metric::P99, SEVERAL_WITHOUT_FSYNC),
+        ],
+    },
+    Headline {
+        suite: "gp3",
+        remark: ", several producers, **modelled gp3 disk**",
+        rows: &[(Metric::P99, SEVERAL_WITH_FSYNC), (Metric::P99, SEVERAL)],
+    },
+    Headline {
+        suite: "kafka",
+        remark: "",
+        rows: &[
+            (Metric::P50, LIGHT),
+            (Metric::CPU, DEFAULT),
+            (Metric::CPU, WITH_FSYNC),
+            (Metric::CPU, CATCH_UP),
+            (Metric::DISK_WRITES, DEFAULT),
+            (Metric::MEMORY, DEFAULT),
+        ],
+    },
 ];
 
 /// The cells of a table. The first row is the header.
@@ -39,17 +67,6 @@ pub(crate) fn long_row<'c>(
     row.ok_or_else(|| format!("the load {} has no figure for {}", load.name, metric.name))
 }
 
-pub(crate) fn require_long_rounds(comparison: &Comparison) -> Done {
-    let (rounds, round_ms) = HEADLINE_ROUNDS;
-    for (metric, load) in &HEADLINE {
-        let row = long_row(comparison, *metric, load)?;
-        if row.case.round_ms < round_ms || row.values.iter().any(|side| side.len() < rounds) {
-            return Err(format!("{} needs {rounds} rounds of {round_ms} ms", row.case.load));
-        }
-    }
-    Ok(())
-}
-
 fn values(row: &Row, has_ranges: bool) -> [String; 2] {
     row.spreads().map(|spread| match spread {
         Some(spread) if has_ranges => spread.to_string(),
@@ -58,20 +75,34 @@ fn values(row: &Row, has_ranges: bool) -> [String; 2] {
     })
 }
 
-pub(crate) fn headline(comparison: &Comparison, has_ranges: bool) -> Result<Cells, String> {
-    let [weir, kafka] = &comparison.sides;
-    let mut cells = vec![["Figure", "Load", weir, kafka, "Weir is"].map(str::to_owned).to_vec()];
-    for (metric, load) in &HEADLINE {
-        let row = long_row(comparison, *metric, load)?;
-        let (name, [weir, kafka]) =
-            (format!("{}, {}", row.metric, row.unit), values(row, has_ranges));
-        cells.push(vec![name, row.case.load.clone(), weir, kafka, row.verdict()]);
+impl Headline {
+    pub(crate) fn require_long_rounds(&self, comparison: &Comparison) -> Done {
+        let (rounds, round_ms) = HEADLINE_ROUNDS;
+        for (metric, load) in self.rows {
+            let row = long_row(comparison, *metric, load)?;
+            if row.case.round_ms < round_ms || row.values.iter().any(|side| side.len() < rounds) {
+                return Err(format!("{} needs {rounds} rounds of {round_ms} ms", row.case.load));
+            }
+        }
+        Ok(())
     }
-    Ok(cells)
+
+    pub(crate) fn cells(&self, comparison: &Comparison, has_ranges: bool) -> Result<Cells, String> {
+        let [weir, kafka] = &comparison.sides;
+        let mut cells =
+            vec![["Figure", "Load", weir, kafka, "Weir is"].map(str::to_owned).to_vec()];
+        for (metric, load) in self.rows {
+            let row = long_row(comparison, *metric, load)?;
+            let (name, [weir, kafka]) =
+                (format!("{}, {}", row.metric, row.unit), values(row, has_ranges));
+            cells.push(vec![name, row.case.load.clone() + self.remark, weir, kafka, row.verdict()]);
+        }
+        Ok(cells)
+    }
 }
 
-/// The table of one metric. `has_method` adds the rounds and the machine's load.
-pub(crate) fn of_metric(comparison: &Comparison, metric: &str, has_method: bool) -> String {
+/// The table of one metric, with its rounds and the machine's load.
+fn of_metric(comparison: &Comparison, metric: &str) -> String {
     let rows: Vec<&Row> = comparison.rows.iter().filter(|row| row.metric == metric).collect();
     let title = format!("{metric}, {}", rows.first().map_or("", |row| &row.unit));
     let [weir, kafka] = &comparison.sides;
@@ -90,11 +121,11 @@ pub(crate) fn of_metric(comparison: &Comparison, metric: &str, has_method: bool)
         [case.load, driver, weir, kafka, row.verdict(), rounds, busy.join(" and ")]
     };
     let cells = std::iter::once(header.map(str::to_owned)).chain(rows.into_iter().map(of_row));
-    markdown(&cells.map(|row| row[..if has_method { 7 } else { 5 }].to_vec()).collect())
+    markdown(&cells.map(Vec::from).collect())
 }
 
 /// A sentence that compares the CPU time of both brokers with the floor, if that was measured.
-pub(crate) fn floor(comparison: &Comparison) -> Option<String> {
+fn floor(comparison: &Comparison) -> Option<String> {
     let row = long_row(comparison, Metric::CPU, &DEFAULT).ok()?;
     let floor = (!comparison.floor.is_empty()).then(|| Spread::of(&comparison.floor))?;
     let [weir, kafka] = row.spreads().map(|side| Some(side?.median / floor.median));
@@ -107,21 +138,6 @@ pub(crate) fn floor(comparison: &Comparison) -> Option<String> {
     ))
 }
 
-/// For each load of a rising rate, the highest rate that each broker sustained in every round.
-pub(crate) fn highest_rates(comparison: &Comparison, loads: &[Load]) -> String {
-    let [weir, kafka] = comparison.sides.clone();
-    let mut cells = vec![vec!["Highest sustained step, records/s".to_owned(), weir, kafka]];
-    for load in loads {
-        let rows = comparison.rows_of(load.name, Metric::CPU);
-        let [weir, kafka] = [0, 1].map(|side| {
-            let highest = rows.iter().rfind(|row| row.sustained[side]);
-            highest.map_or("none".to_owned(), |row| figure(row.case.rate as f64))
-        });
-        cells.push(vec![load.title.to_owned(), weir, kafka]);
-    }
-    markdown(&cells)
-}
-
 /// The notes, and the table of every metric.
 pub(crate) fn report(comparison: &Comparison) -> String {
     let notes =
@@ -131,7 +147,7 @@ pub(crate) fn report(comparison: &Comparison) -> String {
     metrics.sort_unstable();
     metrics.dedup();
     for metric in metrics {
-        text += &format!("\n\n## {metric}\n\n{}", of_metric(comparison, metric, true));
+        text += &format!("\n\n## {metric}\n\n{}", of_metric(comparison, metric));
     }
     text
 }
@@ -147,12 +163,12 @@ mod tests {
             [(5, 15_000, true), (4, 15_000, false), (5, 14_999, false)]
         {
             let mut comparison = Comparison::default();
-            for (metric, load) in HEADLINE {
-                assert!(require_long_rounds(&comparison).is_err());
+            for &(metric, load) in HEADLINES[0].rows {
+                assert!(HEADLINES[0].require_long_rounds(&comparison).is_err());
                 let case = Case { name: load.name.to_owned(), round_ms, ..Case::default() };
                 comparison.add(&case, &outcome(metric, [&[1.0; 5], &vec![2.0; rounds]]));
             }
-            assert_eq!(require_long_rounds(&comparison).is_ok(), is_enough);
+            assert_eq!(HEADLINES[0].require_long_rounds(&comparison).is_ok(), is_enough);
         }
     }
 }

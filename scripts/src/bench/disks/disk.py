@@ -29,6 +29,10 @@ class Limits(NamedTuple):
         return Limits(self.latency_s * scale, *rates, self.flush_s * scale, self.burst_s * scale)
 
 
+GP3 = Limits(latency_s=0.001, iops=3000, bytes_per_s=125 << 20)
+CONSUMER_SSD = Limits(latency_s=0.0001, iops=50_000, bytes_per_s=500e6, flush_s=0.005)
+
+
 class Counts(NamedTuple):
     """The device's totals. `late_s` sums the time by which its responses missed the model."""
 

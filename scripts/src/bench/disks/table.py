@@ -7,11 +7,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
 
-from disk import Limits
+from disk import CONSUMER_SSD, GP3, Limits
 from measurement import KEYS, Broker, Figures, Load, Measurement
 
-GP3 = Limits(latency_s=0.001, iops=3000, bytes_per_s=125 << 20)
-CONSUMER_SSD = Limits(latency_s=0.0001, iops=50_000, bytes_per_s=500e6, flush_s=0.005)
 PLAN = (
     "--target-rate 12MB --software weir --partitions 4000 --target-brokers 3 --retention 1d"
     f" --linger-ms 5 --producers 2 {KEYS}"

@@ -1,8 +1,7 @@
 //! Runs the criterion benchmarks, and stores their times.
 
 use crate::bench::criterion::{self, Benchmark};
-use crate::bench::results::pages::update_performance;
-use crate::bench::results::store::Store;
+use crate::bench::results::store::{Store, component};
 use crate::bench::spread::Spread;
 use crate::support::steps::{self, Done};
 use std::collections::BTreeMap;
@@ -51,10 +50,12 @@ pub(crate) fn run(store: &Store) -> Done {
     let page = format!(
         "The criterion benchmarks, and Weir's runtime beside glommio and tokio-uring.\n\n\
          Each figure is the median of {} runs' medians, with the lowest and the highest. \
-         [Benchmarks](../../docs/internals/benchmarks.md#criterion) describes the steps.\n\n\
-         | Group | Step | µs per step |\n|---|---|---|{rows}\n\n{runtimes}",
+         [Benchmarks](../../../docs/internals/benchmarks.md#criterion) describes the steps.\n\n\
+         | Group | Step | µs per step |\n|---|---|---|{rows}\n\n\
+         Each runtime writes to a preallocated file with direct I/O and one write in flight. On ext4 \
+         and XFS, Weir makes the write itself durable with `RWF_DSYNC`, whereas the others call \
+         `fdatasync` after it.\n\n{runtimes}",
         store.rounds
     );
-    store.keep("benches", "benches", &page)?;
-    update_performance(store, "benches", &runtimes)
+    store.keep(&component("benches"), "benches", &page)
 }

@@ -1,12 +1,11 @@
 //! Stores the rounds of each comparison with Apache Kafka, and derives its tables and charts from them.
 
-use crate::bench::comparison::fairness::Metric;
-use crate::bench::comparison::loads::Pattern;
 use crate::bench::comparison::rows::Comparison;
 use crate::bench::comparison::suites::{Extent, Method, SUITES, Suite};
+use crate::bench::comparison::tables::HEADLINES;
 use crate::bench::comparison::{charts, run, tables};
 use crate::bench::results::origin::Origin;
-use crate::bench::results::pages::{replace_block, with_origin};
+use crate::bench::results::pages::replace_block;
 use crate::bench::results::store::Store;
 use crate::support::steps::{self, Done, top, write};
 use serde::{Deserialize, Serialize};
@@ -18,18 +17,23 @@ struct Stored {
     format: String,
     #[serde(flatten)]
     origin: Origin,
-    /// The table at the top of `index.html`.
+    /// The rows of the README with their ranges, which `index.html` shows.
     summary: tables::Cells,
     #[serde(flatten)]
     comparison: Comparison,
 }
 
+/// The folder of a suite, relative to the checkout.
+fn folder(suite: &str) -> String {
+    format!("results/comparisons/{suite}")
+}
+
 impl Stored {
-    fn path(suite: &Suite) -> String {
-        format!("results/{}/comparison.json", suite.name)
+    fn path(suite: &str) -> String {
+        folder(suite) + "/comparison.json"
     }
 
-    fn read(root: &Path, suite: &Suite) -> Result<Self, String> {
+    fn read(root: &Path, suite: &str) -> Result<Self, String> {
         let path = Self::path(suite);
         serde_json::from_str(&steps::read(&root.join(&path))?)
             .map_err(|why| format!("{path}: {why}"))
@@ -48,87 +52,80 @@ pub(crate) fn measure(store: &Store, suite: &Suite) -> Done {
         run::run(suite, Extent { rounds: store.rounds, only: &[], is_trial: store.is_trial })?;
     let (format, origin) = ("weir-comparison".to_owned(), store.origin(suite.name));
     let stored = Stored { format, origin, summary: Vec::new(), comparison };
-    write(&store.root.join(Stored::path(suite)), &stored.json())?;
-    render(store, suite)
+    write(&store.root.join(Stored::path(suite.name)), &stored.json())?;
+    write_all(store, &of_suite(&store.root, suite)?)
 }
 
-pub(crate) fn render(store: &Store, suite: &Suite) -> Done {
-    let files = derived_files(&store.root, suite, Stored::read(&store.root, suite)?)?;
+/// The path and the whole text of files.
+type Files = Vec<(String, String)>;
+
+fn write_all(store: &Store, files: &Files) -> Done {
     files.iter().try_for_each(|(path, text)| write(&store.root.join(path), text))
 }
 
-/// The path and the whole text of each file that shows a comparison.
-fn derived_files(
-    root: &Path,
-    suite: &Suite,
-    mut stored: Stored,
-) -> Result<Vec<(String, String)>, String> {
-    let (Suite { name, title, .. }, mut files) = (suite, Vec::new());
-    let (comparison, origin) = (&stored.comparison, stored.origin.sentence());
-    comparison.require_every_load()?;
-    let chart = format!("results/{name}/chart.svg");
-    let table = |metric: Metric| tables::of_metric(comparison, metric.name, false);
-    let figures = match suite.method {
-        Method::Headline => {
-            let brief = tables::markdown(&tables::headline(comparison, false)?);
-            let image = format!(
-                "![Broker CPU and median latency of Weir and Kafka, with and without fsync]({chart})"
-            );
-            let readme = replace_block(&steps::read(&root.join("README.md"))?, "chart", &image)?;
-            let readme = replace_block(&readme, name, &format!("{brief}\n\n<sub>{origin}</sub>"))?;
-            files.extend([
-                ("README.md".to_owned(), readme),
-                (chart, charts::durability(comparison)?),
-            ]);
-            stored.summary = tables::headline(comparison, true)?;
-            let full = tables::markdown(&stored.summary);
-            stored.summary.iter_mut().flatten().for_each(|cell| cell.retain(|mark| mark != '*'));
-            vec![full, tables::floor(comparison).ok_or("the floor was not measured")?]
-        }
-        Method::RisingRate => {
-            files.push((chart.clone(), charts::latency_against_rate(comparison)?));
-            vec![format!("![{title}](../{chart})"), tables::highest_rates(comparison, suite.loads)]
-        }
-        Method::CommonRate if suite.loads[0].pattern == Pattern::Synchronous => {
-            [Metric::THROUGHPUT, Metric::WAIT_P50].map(table).to_vec()
-        }
-        Method::CommonRate => [Metric::CPU, Metric::P50].map(table).to_vec(),
-    };
-    let (page, block) =
-        ("docs/performance.md", with_origin(name, &figures.join("\n\n"), &stored.origin));
-    files.push((page.to_owned(), replace_block(&steps::read(&root.join(page))?, name, &block)?));
-    let report = format!(
-        "# {name}\n\n{title}.\n\nA figure is the median of the rounds, with their range. \
-         [comparison.json](comparison.json) has every round. {origin}\n\n{}\n",
-        tables::report(comparison)
-    );
-    files.extend([
-        (format!("results/{name}/README.md"), report),
-        (Stored::path(suite), stored.json()),
-    ]);
-    Ok(files)
+/// Writes the pages of all stored comparisons, and the README's table.
+pub(crate) fn render(store: &Store) -> Done {
+    for suite in SUITES {
+        write_all(store, &of_suite(&store.root, suite)?)?;
+    }
+    write_all(store, &readme(&store.root)?)
 }
 
-/// Reports each table or chart that differs from its stored rounds, and headline rounds that are too
-/// few or too short.
-pub(crate) fn complaints() -> Vec<String> {
-    let check = |suite: &Suite| {
-        let stored = Stored::read(&top(), suite)?;
-        if suite.method == Method::Headline {
-            tables::require_long_rounds(&stored.comparison)?;
-        }
-        for (path, text) in derived_files(&top(), suite, stored)? {
-            if steps::read(&top().join(&path))? != text {
-                return Err(format!(
-                    "{path} differs from its rounds; run `cargo xtask results pages`"
-                ));
-            }
-        }
-        Ok(())
+/// The files of a comparison's folder.
+fn of_suite(root: &Path, Suite { name, title, method, .. }: &Suite) -> Result<Files, String> {
+    let (mut stored, folder) = (Stored::read(root, name)?, folder(name));
+    let comparison = &stored.comparison;
+    comparison.require_every_load()?;
+    let chart = match method {
+        Method::Headline => Some(charts::durability(comparison)?),
+        Method::RisingRate => Some(charts::latency_against_rate(comparison)?),
+        Method::CommonRate | Method::HighestRate | Method::OnGp3 => None,
     };
-    SUITES
-        .iter()
-        .filter(|suite| top().join("results").join(suite.name).exists())
-        .filter_map(|suite| Some(format!("results/{}: {}", suite.name, check(suite).err()?)))
-        .collect()
+    let image = chart.as_ref().map(|_| format!("![{title}](chart.svg)\n\n"));
+    let page = format!(
+        "# {name}\n\n{title}.\n\n{}A figure is the median of the rounds, with their range. \
+         [Performance](../../../docs/performance.md#method) has the method, and \
+         [comparison.json](comparison.json) every round. {}\n\n{}\n",
+        image.unwrap_or_default(),
+        stored.origin.sentence(),
+        tables::report(comparison)
+    );
+    if let Some(headline) = HEADLINES.iter().find(|headline| headline.suite == *name) {
+        stored.summary = headline.cells(comparison, true)?;
+        stored.summary.iter_mut().flatten().for_each(|cell| cell.retain(|mark| mark != '*'));
+    }
+    let files = [(format!("{folder}/README.md"), page), (Stored::path(name), stored.json())];
+    Ok(files.into_iter().chain(chart.map(|svg| (format!("{folder}/chart.svg"), svg))).collect())
+}
+
+/// The README with the table of the stored comparisons.
+fn readme(root: &Path) -> Result<Files, String> {
+    let (mut cells, mut origins) = (Vec::new(), Vec::new());
+    for headline in &HEADLINES {
+        let stored = Stored::read(root, headline.suite)?;
+        let headers = usize::from(!cells.is_empty());
+        cells.extend(headline.cells(&stored.comparison, false)?.into_iter().skip(headers));
+        origins.push(stored.origin);
+    }
+    let block = format!("{}\n\n<sub>{}</sub>", tables::markdown(&cells), Origin::merged(origins));
+    let page = replace_block(&steps::read(&root.join("README.md"))?, "kafka", &block)?;
+    Ok(vec![("README.md".to_owned(), page)])
+}
+
+/// Reports each table or chart that differs from its stored rounds, and rows of the README whose
+/// rounds are too few or too short.
+pub(crate) fn complaints() -> Vec<String> {
+    let is_current = |files: Result<Files, String>| {
+        files?.iter().try_for_each(|(path, text)| match steps::read(&top().join(path))? == *text {
+            true => Ok(()),
+            false => {
+                Err(format!("{path} differs from its rounds; run `cargo xtask results pages`"))
+            }
+        })
+    };
+    let derived = SUITES.iter().map(|suite| of_suite(&top(), suite)).chain([readme(&top())]);
+    let rounds = HEADLINES.iter().map(|headline| {
+        headline.require_long_rounds(&Stored::read(&top(), headline.suite)?.comparison)
+    });
+    derived.map(is_current).chain(rounds).filter_map(Result::err).collect()
 }

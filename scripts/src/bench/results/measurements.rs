@@ -1,7 +1,7 @@
 //! Measures and stores each published scenario other than the comparisons and the capacity plans.
 
-use crate::bench::results::pages::{update_page, update_performance};
-use crate::bench::results::store::Store;
+use crate::bench::results::pages::update_readme;
+use crate::bench::results::store::{Store, component};
 use crate::bench::spread::{Spread, figure, thousands};
 use crate::bench::{failover, restart};
 use crate::support::steps::{self, Done};
@@ -16,23 +16,28 @@ fn number(json: &Value, pointer: &str) -> Result<f64, String> {
     value.ok_or_else(|| format!("the result has no {pointer}"))
 }
 
-/// Stores a scenario whose result is one paragraph.
+/// Stores the measurement of a component whose result is one paragraph.
 fn keep_paragraph(store: &Store, name: &str, result: &str, details: &str) -> Done {
-    store.keep(name, name, format!("{result}\n\n{details}").trim_end())?;
-    update_performance(store, name, result)
+    store.keep(&component(name), name, format!("{result}\n\n{details}").trim_end())
 }
 
 pub(crate) fn headline(store: &Store) -> Done {
     let trial = "--rate 2000 --partitions 12 --warmup 1s --duration 2s";
     let flags = if store.is_trial { trial } else { HEADLINE };
     let run = store.loadgen(&format!("{flags} --quiet"), "results/default", "result.json")?;
+    let latency = |name: &str| {
+        let spoiled = run["latency"]["end_to_end"]["spoiled"].as_array();
+        let is_bound = spoiled.is_some_and(|names| names.iter().any(|one| one == name));
+        let ms = figure(number(&run, &format!("/latency/end_to_end/{name}_ms"))?);
+        Ok::<_, String>(if is_bound { format!("at most {ms}") } else { ms })
+    };
     let mut result = format!(
         "With `loadgen {flags}`, the broker acknowledged {} records/s of 1 KiB after fsync. \
          End-to-end latency was {} ms at p50 and {} ms at p99. The broker used {} CPU seconds per \
          million records, and {} records were lost.",
         figure(number(&run, "/throughput/acknowledged_per_s")?),
-        figure(number(&run, "/latency/end_to_end/p50_ms")?),
-        figure(number(&run, "/latency/end_to_end/p99_ms")?),
+        latency("p50")?,
+        latency("p99")?,
         figure(number(&run, "/resources/broker/cpu_s_per_million_records")?),
         run["verification"]["lost"],
     );
@@ -41,8 +46,12 @@ pub(crate) fn headline(store: &Store) -> Done {
     }
     let report = steps::read(&store.dir("default").join("report.txt"))?;
     let summary = report[report.rfind("\nverdict: ").ok_or("report.txt has no verdict")?..].trim();
-    update_page(store, "README.md", "default", &format!("```text\n{summary}\n```"))?;
-    keep_paragraph(store, "default", &result, "The full report is [report.html](report.html).")
+    update_readme(store, "default", &format!("```text\n{summary}\n```"))?;
+    store.keep(
+        "default",
+        "default",
+        &(result + "\n\nThe full report is [report.html](report.html)."),
+    )
 }
 
 pub(crate) fn restart(store: &Store) -> Done {
@@ -64,7 +73,7 @@ pub(crate) fn failover(store: &Store) -> Done {
 
 pub(crate) fn selftest(store: &Store) -> Done {
     let flags = format!("selftest --rounds {}", if store.is_trial { 1 } else { store.rounds });
-    let test = store.loadgen(&flags, "results/selftest", "selftest.json")?;
+    let test = store.loadgen(&flags, "results/components/selftest", "selftest.json")?;
     let result = format!(
         "One producer thread of loadgen sent {:.1} million records/s of 100 bytes to a stub broker, \
          at {:.2} CPU seconds per million records. It reported a stall of 1 s as a p99 of {:.0} ms, \
@@ -77,7 +86,7 @@ pub(crate) fn selftest(store: &Store) -> Done {
 }
 
 /// Runs `cargo xtask bench NAME`, and stores its output. The page gets only its table.
-pub(crate) fn printed(store: &Store, name: &str, subject: &str) -> Done {
+pub(crate) fn printed(store: &Store, name: &str, introduction: &str) -> Done {
     let rounds = store.rounds.to_string();
     let trial = (store.is_trial && name == "tiered").then_some("--trial");
     let line: Vec<&str> = ["bench", name, "--rounds", &rounds].into_iter().chain(trial).collect();
@@ -90,11 +99,7 @@ pub(crate) fn printed(store: &Store, name: &str, subject: &str) -> Done {
     let lines = || output.lines().filter(|line| !line.starts_with("==>") && !is_step_time(line));
     let table = lines().filter(|line| line.starts_with('|')).collect::<Vec<_>>().join("\n");
     let raw = lines().collect::<Vec<_>>().join("\n");
-    store.keep(
-        name,
-        name,
-        &format!("{subject}\n\n{table}\n\n[output.txt](output.txt) has the raw output."),
-    )?;
-    steps::write(&store.dir(name).join("output.txt"), &(raw + "\n"))?;
-    update_performance(store, name, &table)
+    let page = format!("{introduction}\n\n{table}\n\n[output.txt](output.txt) has the raw output.");
+    store.keep(&component(name), name, &page)?;
+    steps::write(&store.dir(&component(name)).join("output.txt"), &(raw + "\n"))
 }

@@ -1,7 +1,7 @@
 //! Produces the published results.
 //!
 //! In: the names of scenarios, and a checkout without changes to its sources. Out: one folder per
-//! scenario in `results/`, and the figures in `docs/performance.md`. Never: a figure without its
+//! scenario in `results/`, and the figures in the README. Never: a figure without its
 //! command, version, commit, source hash and machine.
 
 pub(crate) mod benches;
@@ -13,3 +13,5 @@ pub(crate) mod plan_model;
 pub(crate) mod plans;
 pub(crate) mod publish;
 pub(crate) mod store;
+pub(crate) mod sweep_conclusions;
+pub(crate) mod sweeps;

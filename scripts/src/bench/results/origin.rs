@@ -42,6 +42,23 @@ impl Origin {
         })
     }
 
+    /// The sentences of several origins. Those that differ only in their scenario share one.
+    pub(crate) fn merged(origins: Vec<Self>) -> String {
+        let mut kept: Vec<Self> = Vec::new();
+        for origin in origins {
+            let scenario = origin.command.strip_prefix("cargo xtask results");
+            let is_alike = |other: &&mut Self| {
+                (&other.commit, &other.machine) == (&origin.commit, &origin.machine)
+                    && !(other.command.contains("--") || origin.command.contains("--"))
+            };
+            match kept.iter_mut().find(is_alike).zip(scenario) {
+                Some((other, scenario)) => other.command += scenario,
+                None => kept.push(origin),
+            }
+        }
+        kept.iter().map(Self::sentence).collect::<Vec<_>>().join(" ")
+    }
+
     pub(crate) fn sentence(&self) -> String {
         let Self { command, version, commit, sources, machine } = self;
         format!(
@@ -108,6 +125,18 @@ fn machine() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn origins_share_a_sentence_only_if_one_command_repeats_them_on_one_commit() {
+        let origin = |(scenario, commit): (&str, &str)| {
+            let [version, sources, machine] = ["1", "s", "m"].map(str::to_owned);
+            let command = format!("cargo xtask results {scenario}");
+            Origin { command, version, commit: commit.to_owned(), sources, machine }
+        };
+        let given = [("a", "x"), ("b", "y"), ("c --rounds 9", "x"), ("d", "x")];
+        let expected = [("a d", "x"), given[1], given[2]].map(|one| origin(one).sentence());
+        assert_eq!(Origin::merged(given.map(origin).into()), expected.join(" "));
+    }
 
     #[test]
     #[ignore = "needs git: cargo xtask check"]

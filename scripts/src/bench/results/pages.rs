@@ -1,37 +1,26 @@
-//! Writes stored figures into `docs/performance.md` and the README, and lists the folders in `results/README.md`.
+//! Writes the index `results/README.md`, and the marked text of the README.
 
-use crate::bench::results::origin::Origin;
+use crate::bench::comparison::suites::SUITES;
 use crate::bench::results::store::Store;
-use crate::support::steps::{self, Done, write};
+use crate::bench::results::{plans, sweeps};
+use crate::support::steps::{self, Done, files_ending, write};
 use std::fmt::Write as _;
+use std::path::Path;
 
-const INDEX_INTRODUCTION: &str = "# Results
+const INTRODUCTION: &str = "# Results
 
-Each folder holds the latest run of one scenario, with its raw output and its origin.
-[Performance](../docs/performance.md) explains the method and states the figures. `cargo xtask results all` measures every
-scenario again, overwrites the folders, and regenerates this page and [index.html](index.html).
-
-| Folder | Result |
-|---|---|
+The brokers and their clients shared one small virtual machine, so CPU time and bytes per record transfer to other machines better than
+latency and peak throughput do. Each page names its command, commit and machine. [Performance](../docs/performance.md) has the method,
+and [index.html](index.html) shows all results on one page.
 ";
+const PLANS: &str = "Each plan has the cheapest design under [the same rules](../docs/loadgen/capacity-planning.md), with its cost per month. Runs on three
+brokers validated every Weir and Kafka design. The first plan is the README's load in one zone. The others are in three zones, with
+`linger.ms=50` (100 for replication through the bucket) and batches of up to 1 MB. The brokers and loadgen shared one machine, so the
+latency objectives are loose, and the CPU times are approximate.";
 
-/// Appends the origin of the figures, and a link to their folder.
-pub(crate) fn with_origin(folder: &str, figures: &str, origin: &Origin) -> String {
-    format!(
-        "{figures}\n\n<sub>{} [Details](../results/{folder}/README.md)</sub>",
-        origin.sentence()
-    )
-}
-
-/// Replaces the text between the markers of a scenario in `docs/performance.md`.
-pub(crate) fn update_performance(store: &Store, scenario: &str, figures: &str) -> Done {
-    let block = with_origin(scenario, figures, &store.origin(scenario));
-    update_page(store, "docs/performance.md", scenario, &block)
-}
-
-/// Replaces the text between the markers of a scenario in a page.
-pub(crate) fn update_page(store: &Store, page: &str, scenario: &str, block: &str) -> Done {
-    let path = store.root.join(page);
+/// Replaces the text between the markers of a scenario in the README.
+pub(crate) fn update_readme(store: &Store, scenario: &str, block: &str) -> Done {
+    let path = store.root.join("README.md");
     write(&path, &replace_block(&steps::read(&path)?, scenario, block)?)
 }
 
@@ -43,19 +32,41 @@ pub(crate) fn replace_block(page: &str, scenario: &str, block: &str) -> Result<S
     Ok(format!("{before}{start}\n\n{block}\n\n{end}{after}"))
 }
 
-pub(crate) fn update_index(store: &Store) -> Done {
-    let entries = std::fs::read_dir(store.dir("")).into_iter().flatten().flatten();
-    let mut folders: Vec<String> =
-        entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    folders.sort();
-    let mut index = INDEX_INTRODUCTION.to_owned();
-    for folder in folders {
-        if let Ok(page) = steps::read(&store.dir(&folder).join("README.md")) {
-            let summary = page.split("\n\n").nth(1).unwrap_or_default();
-            let _ = writeln!(index, "| [{folder}]({folder}/README.md) | {summary} |");
+/// The text of `results/README.md`, from the first paragraph of each folder's page.
+pub(crate) fn index(results: &Path) -> Result<String, String> {
+    let summary = |folder: &str| {
+        let page = steps::read(&results.join(folder).join("README.md"))?;
+        Ok::<_, String>(page.split("\n\n").nth(1).unwrap_or_default().to_owned())
+    };
+    let table = |folders: Vec<String>| {
+        let mut table = "| Folder | Result |\n|---|---|\n".to_owned();
+        for folder in folders {
+            let name = folder.rsplit('/').next().unwrap_or(&folder);
+            let _ = writeln!(table, "| [{name}]({folder}/README.md) | {} |", summary(&folder)?);
         }
+        Ok::<_, String>(table)
+    };
+    let mut index = format!("{INTRODUCTION}\n## Sweeps\n");
+    for sweep in &sweeps::SWEEPS {
+        let (title, folder) = (sweep.title, sweep.folder());
+        let _ = write!(
+            index,
+            "\n### [{title}]({folder}/README.md)\n\n{}\n\n![{title}]({folder}/chart.svg)\n",
+            summary(&folder)?
+        );
     }
-    write(&store.dir("README.md"), &index)
+    let pages = files_ending(&results.join("components"), "md");
+    let folders = pages.iter().filter_map(|page| page.parent()?.strip_prefix(results).ok());
+    let mut components: Vec<String> = folders.map(|path| path.display().to_string()).collect();
+    components.sort();
+    Ok(format!(
+        "{index}\n## Capacity plans\n\n{PLANS}\n\n{}\n\n## [The README's run](default/README.md)\n\n{}\n\n\
+         ## Comparisons with Apache Kafka\n\n{}\n## Components\n\n{}",
+        plans::table(results)?,
+        summary("default")?,
+        table(SUITES.iter().map(|suite| format!("comparisons/{}", suite.name)).collect())?,
+        table(components)?
+    ))
 }
 
 #[cfg(test)]

@@ -2,8 +2,7 @@
 //! which its costs were not fitted.
 
 use crate::bench::deployment::{Deployment, Software};
-use crate::bench::results::pages::update_performance;
-use crate::bench::results::store::Store;
+use crate::bench::results::store::{Store, component};
 use crate::bench::spread::Spread;
 use crate::support::steps::Done;
 use serde_json::Value;
@@ -124,6 +123,5 @@ pub(crate) fn run(store: &Store) -> Done {
          |---|---|---|---|---|---|---|---|\n{}",
         rows.join("\n")
     );
-    store.keep(NAME, NAME, &page)?;
-    update_performance(store, NAME, &summary)
+    store.keep(&component(NAME), NAME, &page)
 }

@@ -1,11 +1,11 @@
 //! Plans four workloads, and validates each one's Weir design and Kafka design on three nodes.
 
 use crate::bench::deployment::{Deployment, Software};
-use crate::bench::results::pages::update_page;
 use crate::bench::results::store::Store;
+use crate::bench::spread::thousands;
 use crate::support::steps::{self, Done};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::path::Path;
 
 const TUNED: &str = " --zones 3 --linger-ms 50 --batch-size 1000000";
 const RUNS: &str = "--validate --max-rate 30k --duration 15s --warmup 3s";
@@ -84,28 +84,33 @@ pub(crate) fn run(store: &Store) -> Done {
         );
         store.keep(&format!("plan-{size}"), "plans", &page)?;
     }
-    update_table(store)
+    Ok(())
 }
 
-/// Writes the table of the stored plans, with the origin of each.
-fn update_table(store: &Store) -> Done {
-    let mut table = "| Plan | Weir | Apache Kafka | Amazon MSK |\n|---|---|---|---|".to_owned();
-    let mut origins: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+/// The table of the stored plans. A plan whose Weir or Kafka design is not validated is an error.
+pub(crate) fn table(results: &Path) -> Result<String, String> {
+    let mut table =
+        "| Plan | Inputs | Weir | Apache Kafka | Amazon MSK |\n|---|---|---|---|---|".to_owned();
     for (size, inputs, _) in WORKLOADS {
-        let dir = store.dir(&format!("plan-{size}"));
-        let Ok(json) = steps::read(&dir.join("plan.json")) else { continue };
+        let json = steps::read(&results.join(format!("plan-{size}/plan.json")))?;
         let plan: Value =
             serde_json::from_str(&json).map_err(|why| format!("plan-{size}: {why}"))?;
-        let designs = ["recommended", "peer", "msk"].map(|name| described(&plan, name)).join(" | ");
-        table +=
-            &format!("\n| [{size}](../results/plan-{size}/report.md): `{inputs}` | {designs} |");
-        let page = steps::read(&dir.join("README.md"))?;
-        origins.entry(page.lines().last().unwrap_or_default().to_owned()).or_default().push(size);
+        if ["recommended", "peer"].iter().any(|name| plan[name]["validated"] != true) {
+            return Err(format!(
+                "plan-{size} is not validated; run `cargo xtask results plans --plan {size}`"
+            ));
+        }
+        let designs = ["recommended", "peer", "msk"].map(|name| {
+            let number = |field: &str| plan[name][field].as_f64().unwrap_or_default().round();
+            let (cost, instance) = (number("per_month") as u64, text(&plan[name]["instance_type"]));
+            format!("**{} USD**, {} × {instance}", thousands(cost), number("brokers"))
+        });
+        table += &format!(
+            "\n| [{size}](plan-{size}/README.md) | `{inputs}` | {} |",
+            designs.join(" | ")
+        );
     }
-    for (origin, sizes) in origins {
-        table += &format!("\n\n<sub>For {}, {origin}</sub>", sizes.join(", "));
-    }
-    update_page(store, "docs/performance.md", "plans", &table)
+    Ok(table)
 }
 
 pub(crate) fn names() -> [&'static str; 4] {

@@ -3,6 +3,7 @@
 use crate::bench::comparison::fairness::ROUNDS_MIN;
 use crate::bench::comparison::suites::SUITES;
 use crate::bench::results::store::{ROUNDS_DEFAULT, Store};
+use crate::bench::results::sweeps::{self, SWEEPS};
 use crate::bench::results::{benches, comparisons, measurements, origin, pages, plan_model, plans};
 use crate::support::steps::{self, Done, program};
 use std::time::Instant;
@@ -17,35 +18,68 @@ const MEASURED: [(&str, fn(&Store) -> Done); 7] = [
     ("restart", measurements::restart),
     ("selftest", measurements::selftest),
 ];
-/// The published scenarios of `cargo xtask bench` that print a table, and the subject of each.
+/// The published scenarios of `cargo xtask bench` that print a table, and the text before each table.
 const PRINTED: [(&str, &str); 5] = [
-    ("latency", "The produce latency beside that of the disk alone."),
-    ("reads", "The CPU time of each way to send a segment."),
-    ("bucket", "Replication through the bucket beside direct replication."),
-    ("bucket-topics", "Replication of many small topics through the bucket."),
-    ("tiered", "The cost of uploads and of cold reads."),
+    (
+        "latency",
+        "The produce latency beside that of the disk alone.\n\n\
+         The README's load alternates with a minimal program that fsyncs the same bytes under a \
+         similar CPU load, without a network. Weir's percentiles include loadgen's own delay.",
+    ),
+    (
+        "reads",
+        "The CPU time of each way to send a segment.\n\n\
+         A minimal program sends the segment, without a broker. Weir checks the CRC and splices, \
+         and Kafka only splices.",
+    ),
+    (
+        "bucket",
+        "Replication through the bucket beside direct replication.\n\n\
+         loadgen sends 20 MB/s with `acks=all` and `linger.ms=100` to three brokers in three racks. \
+         The store is in memory, and adds 50 ms to each request. The plan prices 12 PUTs and 24 GETs \
+         a second for this load. Brokers upload less often when a follower needs more than one \
+         interval for a response.",
+    ),
+    (
+        "bucket-topics",
+        "Replication of many small topics through the bucket.\n\n\
+         The producers spread 3.6 MB/s over many topics or partitions, with the brokers and the store \
+         of [bucket](../bucket/README.md). They are idempotent, with `linger.ms=100` and \
+         `batch.size=1000000`; the one that is not has `linger.ms=500`. Each of the 12 producers has \
+         its own partitions. Each row is one run.",
+    ),
+    (
+        "tiered",
+        "The cost of uploads and of cold reads.\n\n\
+         [Benchmarks](../../../docs/internals/benchmarks.md#tiered-storage) has the method. An upload \
+         costs a copy, two checksums and a send. A cold consumer competes with tail readers for the \
+         cores, so set `remote.log.manager.fetch.max.bytes.per.second` where tail latency matters.",
+    ),
 ];
 
 type Scenario = (&'static str, Box<dyn Fn(&Store) -> Done>);
 
-/// Every published scenario. Marker comments in `docs/performance.md` delimit its figures.
+/// Every published scenario.
 fn scenarios() -> Vec<Scenario> {
     let mut all: Vec<Scenario> = Vec::new();
+    for sweep in &SWEEPS {
+        all.push((sweep.name, Box::new(move |store| sweeps::measure(store, sweep))));
+    }
     for (name, measure) in MEASURED {
         all.push((name, Box::new(measure)));
     }
     for suite in SUITES {
         all.push((suite.name, Box::new(move |store| comparisons::measure(store, suite))));
     }
-    for (name, subject) in PRINTED {
-        all.push((name, Box::new(move |store| measurements::printed(store, name, subject))));
+    for (name, text) in PRINTED {
+        all.push((name, Box::new(move |store| measurements::printed(store, name, text))));
     }
     all
 }
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// The scenarios to measure; pages only renders the stored comparisons again
+    /// The scenarios to measure; pages only renders the stored results again
     #[arg(required = true, value_parser = names())]
     names: Vec<String>,
     /// The number of rounds of the scenarios that have rounds; at least 3
@@ -103,27 +137,13 @@ pub(crate) fn run(options: &Options) -> Done {
             failures.push(format!("{name}: {reason}"));
         }
     }
-    if options.selects("pages") {
-        let stored = SUITES.iter().filter(|suite| store.dir(suite.name).exists());
-        failures.extend(stored.filter_map(|suite| comparisons::render(&store, suite).err()));
-    }
+    failures.extend(comparisons::render(&store).err());
+    failures.extend(SWEEPS.iter().filter_map(|sweep| sweeps::render(&store, sweep).err()));
     let (loadgen, dir) = (program("loadgen"), store.root.join("results"));
-    let indexed = pages::update_index(&store)
+    let indexed = pages::index(&dir)
+        .and_then(|index| steps::write(&dir.join("README.md"), &index))
         .and_then(|()| if loadgen.exists() { Ok(()) } else { steps::build_released() })
         .and_then(|()| steps::run(&loadgen.to_string_lossy(), &["site", &dir.to_string_lossy()]));
     failures.extend(indexed.err());
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_scenario_has_markers_in_the_performance_page() {
-        let page = steps::read(&steps::top().join("docs/performance.md")).unwrap();
-        for (name, _) in scenarios() {
-            assert!(page.contains(&format!("<!-- results {name} -->")), "{name}");
-        }
-    }
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use testkit::Command;
 
 pub(crate) struct Store {
-    /// The directory that contains `results/` and `docs/`: the checkout, or `target/results-trial`
+    /// The directory that contains `results/` and the README: the checkout, or `target/results-trial`
     /// with `--trial`.
     pub(crate) root: PathBuf,
     origin: Origin,
@@ -21,9 +21,10 @@ impl Store {
     pub(crate) fn open(rounds: usize, is_trial: bool, plans: Vec<String>) -> Result<Self, String> {
         let root = if is_trial { top().join("target/results-trial") } else { top() };
         if is_trial {
-            for page in ["docs/performance.md", "README.md"] {
-                write(&root.join(page), &steps::read(&top().join(page))?)?;
-            }
+            let copy = root.to_string_lossy();
+            let _ = std::fs::remove_dir_all(&root);
+            steps::output("mkdir", &["-p", &copy])?;
+            steps::output("cp", &["-R", "README.md", "results", &copy])?;
         }
         Ok(Self { origin: Origin::of_commit(&top(), "HEAD")?, root, rounds, is_trial, plans })
     }
@@ -60,10 +61,16 @@ impl Store {
 
     /// Completes a folder with its README, whose first paragraph must give the result.
     pub(crate) fn keep(&self, folder: &str, scenario: &str, text: &str) -> Done {
-        let page = format!("# {folder}\n\n{text}\n\n{}\n", self.origin(scenario).sentence());
+        let name = folder.rsplit('/').next().unwrap_or(folder);
+        let page = format!("# {name}\n\n{text}\n\n{}\n", self.origin(scenario).sentence());
         write(&self.dir(folder).join("README.md"), &page)?;
         prune(&self.dir(folder))
     }
+}
+
+/// The folder of a component's measurement.
+pub(crate) fn component(name: &str) -> String {
+    format!("components/{name}")
 }
 
 pub(crate) const ROUNDS_DEFAULT: usize = 3;
