@@ -61,6 +61,7 @@ jobs:
         include:
           - {parts: "backends", budget: 3h}
           - {parts: "install", budget: 3h}
+          - {parts: "arm64", budget: 3h}
           - {parts: "timing,loadgen,alerts", budget: 3h}
           - {parts: "releases,balancing,tiered", budget: 3h}
           - {parts: "kubernetes", budget: 3h}
@@ -83,6 +84,8 @@ jobs:
         with:
           go-version-file: scripts/pins/testcontainers-go/go.mod
           cache: false
+      - if: contains(matrix.parts, 'arm64')
+        run: rustup target add aarch64-unknown-linux-gnu
       - name: Install cargo-audit and the advisory database
         if: contains(matrix.parts, 'audit')
         run: |

@@ -17,7 +17,7 @@ use crate::bench::results::publish;
 use crate::bench::{profile, scenarios};
 use crate::check::{mutants, simulations, soak, tidy};
 use crate::compat::{clients, differential, exactly_once, mixed_cluster, operations, suites};
-use crate::release::{audit, deb_test, dist, image, install_test};
+use crate::release::{arm64, audit, deb_test, dist, image, install_test};
 use crate::support::steps::{self, Done};
 use crate::support::{isolation, seccomp};
 use crate::tools::install;
@@ -57,6 +57,7 @@ fn run(verb: Verb) -> Done {
         Verb::Kubernetes { only } => image::test_on_kubernetes(&only),
         Verb::DebTest { only, programs } => deb_test::run(&only, programs.as_deref()),
         Verb::InstallTest => install_test::run(),
+        Verb::Arm64 => arm64::run(),
         Verb::Isolated { command } => Err(steps::exec(&command)),
         Verb::Tidy => tidy::run(),
         Verb::Compat { suite: None, .. } => clients::run(),

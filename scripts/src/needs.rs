@@ -9,7 +9,7 @@ use crate::compat::operations::{LAST_RELEASE, RELEASES, RELEASES_WITH_CHART, cli
 use crate::compat::{
     alerts, connect, franz_go, java_suites, mixed_cluster, replicas, suite_sources, suites, tiered,
 };
-use crate::release::{image, install_test};
+use crate::release::{arm64, image, install_test};
 use crate::support::kafka;
 use crate::support::steps::Done;
 use crate::tools::install::{self, Tool, tool};
@@ -43,6 +43,7 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
         Verb::InstallTest => {
             vec![tool(image::download_packages), tool(install_test::install_from_git)]
         }
+        Verb::Arm64 => vec![tool(arm64::install)],
         Verb::Compat { suite: None, .. } => {
             let old =
                 [python::KAFKA_PYTHON_2_0, python::KAFKA_PYTHON_2_3].map(python::Python::tool);

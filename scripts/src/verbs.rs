@@ -42,7 +42,7 @@ pub(crate) enum Verb {
         #[arg(default_value = "")]
         only: String,
     },
-    /// Build the container image and run it on Docker and Podman, with Compose and Testcontainers (needs root and kcat)
+    /// Build the container image, push it to a local registry, and run it on Docker and Podman, with Compose and Testcontainers (needs root and kcat)
     ImageTest {
         /// Only the scenarios whose names contain this
         #[arg(default_value = "")]
@@ -65,6 +65,8 @@ pub(crate) enum Verb {
     },
     /// Install with cargo, from the archive and from the Debian package, and run the main job with and without io_uring
     InstallTest,
+    /// Cross-build for arm64, and run the tests of model, wire and storage and a verified load under QEMU
+    Arm64,
     /// Run a command as tests run: with a cleared environment, in a network that has only loopback
     Isolated {
         /// The command and its arguments

@@ -19,9 +19,11 @@ pub(crate) enum Part {
     Timing,
     /// The tests of loadgen that need the whole machine: faults, stalls, overload and the comparison with librdkafka
     Loadgen,
-    /// `cargo install` and the release archive, each running the main job, and the container image
+    /// `cargo install` and the release archive, each running the main job, and the container image, with its push to a local registry
     Install,
-    /// Upgrades from the binaries of every release, and their flags, JSON fields, metrics and API versions
+    /// A build for arm64 under QEMU: the tests of the record, wire and storage formats, and a verified load
+    Arm64,
+    /// Upgrades from the binaries of every release, and their flags, JSON fields and values, metrics and API versions
     Releases,
     /// The alert rules and the dashboard, with a real Prometheus
     Alerts,
@@ -115,6 +117,7 @@ impl Part {
                 Xtask(&["install-test"], &["git"]),
                 Xtask(&["image-test"], &["python3", "kcat", "ip", "openssl", "keytool"]),
             ],
+            Self::Arm64 => vec![Xtask(&["arm64"], &[])],
             Self::Releases => vec![Xtask(&["releases"], &["git", "python3"])],
             Self::Alerts => vec![Xtask(&["alerts"], &["python3"])],
             Self::Balancing => vec![Xtask(&["balancing"], &["python3"])],

@@ -1,5 +1,6 @@
 //! Builds, audits and test-installs the distribution.
 
+pub(crate) mod arm64;
 pub(crate) mod audit;
 pub(crate) mod deb;
 pub(crate) mod deb_test;
