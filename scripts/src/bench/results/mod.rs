@@ -14,4 +14,5 @@ pub(crate) mod plans;
 pub(crate) mod publish;
 pub(crate) mod store;
 pub(crate) mod sweep_conclusions;
+pub(crate) mod sweep_points;
 pub(crate) mod sweeps;

@@ -2,7 +2,8 @@
 
 use crate::bench::comparison::tables;
 use crate::bench::results::store::Store;
-use crate::bench::results::sweep_conclusions::{self, Point, Points};
+use crate::bench::results::sweep_conclusions;
+use crate::bench::results::sweep_points::{self as field, Point, Points};
 use crate::support::steps::{self, Done, write};
 use std::path::Path;
 
@@ -21,9 +22,9 @@ pub(crate) const SWEEPS: [Sweep; 4] = [
     Sweep {
         name: "consumers",
         title: "Partitions and consumers",
-        flags: "--vary partitions=1,3,6,12 --vary consumers=1,3,6,12 --rate 5000 --consumer-delay 1ms \
-                --producers 1 --drain-timeout 60s",
-        setup: "One producer sends 5,000 records/s to one broker. Each consumer of one group needs \
+        flags: "--vary partitions=3,6,12 --vary consumers=1,3,6,12 --rate 4000 --consumer-delay 1ms \
+                --producers 1",
+        setup: "One producer sends 4,000 records/s to one broker. Each consumer of one group needs \
                 1 ms to process a record.",
         conclude: sweep_conclusions::consumers,
     },
@@ -58,14 +59,16 @@ pub(crate) const SWEEPS: [Sweep; 4] = [
 const RUNS: &str = "--warmup 2s --duration 5s";
 const TRIAL_RUNS: &str = "--warmup 1s --duration 1s";
 /// The columns of a sweep's table, with their fields in `sweep.json`.
-const COLUMNS: [(&str, &str); 7] = [
-    ("Acknowledged, records/s", "acknowledged_per_s"),
-    ("Consumed, records/s", "consumed_per_s"),
-    ("Produce p50, ms", "produce_p50_ms"),
-    ("End-to-end p50, ms", "end_to_end_p50_ms"),
-    ("End-to-end p99, ms", "end_to_end_p99_ms"),
-    ("Maximum lag, records", "max_lag_records"),
-    ("Broker CPU, s per million records", "broker_cpu_s_per_million_records"),
+const COLUMNS: [(&str, &str); 9] = [
+    ("Produced, records/s", field::ACKNOWLEDGED),
+    ("Consumed, records/s", field::CONSUMED),
+    ("Produce p50, ms", field::PRODUCE_P50),
+    ("End-to-end p50, ms", field::P50),
+    ("End-to-end p99, ms", field::P99),
+    ("Maximum lag, records", field::LAG),
+    ("Compression ratio", field::RATIO),
+    ("Broker CPU, s per million records", field::BROKER_CPU),
+    ("Client CPU, s per million records", field::CLIENT_CPU),
 ];
 
 impl Sweep {
@@ -76,9 +79,9 @@ impl Sweep {
     /// The page of the stored sweep. It keeps the last line, which names the origin.
     pub(crate) fn page(&self, results: &Path) -> Result<String, String> {
         let dir = results.join(self.folder());
-        let points = Points::parse(&steps::read(&dir.join("sweep.json"))?)?;
-        let conclusion = (self.conclude)(&points)
-            .map_err(|why| format!("{} does not support its conclusion: {why}", self.folder()))?;
+        let refusal = |why| format!("{} supports no conclusion: {why}", self.folder());
+        let points = Points::parse(&steps::read(&dir.join("sweep.json"))?).map_err(refusal)?;
+        let conclusion = (self.conclude)(&points).map_err(refusal)?;
         let (Self { title, setup, .. }, old) = (self, steps::read(&dir.join("README.md"))?);
         let at_max = self.flags.contains(",max").then_some(
             " With `rate=max`, the producer sends as fast as it can, so only the throughput is \
@@ -94,20 +97,21 @@ impl Sweep {
             conclusion.join(" "),
             points.command(),
             at_max.unwrap_or_default(),
-            table(&points.points),
+            table(&points.points, self.flags.contains("compression-type")),
             old.lines().last().unwrap_or_default()
         ))
     }
 }
 
-fn table(points: &[Point]) -> String {
+fn table(points: &[Point], has_codecs: bool) -> String {
+    let columns = || COLUMNS.into_iter().filter(|(_, name)| has_codecs || *name != field::RATIO);
     let options =
         points.iter().take(1).flat_map(|point| &point.values).map(|(option, _)| &**option);
-    let head = options.chain(COLUMNS.map(|(title, _)| title)).chain(["Caveats"]);
+    let head = options.chain(columns().map(|(title, _)| title)).chain(["Caveats"]);
     let row = |point: &Point| {
         let values = point.values.iter().map(|(_, value)| value.clone());
         let caveats = point.caveats.join(", ").replace('_', " ");
-        values.chain(COLUMNS.map(|(_, field)| point.cell(field))).chain([caveats]).collect()
+        values.chain(columns().map(|(_, name)| point.cell(name))).chain([caveats]).collect()
     };
     let head = head.map(str::to_owned).collect();
     tables::markdown(&std::iter::once(head).chain(points.iter().map(row)).collect())
