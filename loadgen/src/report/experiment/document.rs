@@ -183,9 +183,13 @@ fn alternatives(clauses: &[&str]) -> String {
     let word = |at: usize| {
         let all = distinct(words.iter().map(|own| own[at]));
         let has_no_plural = |word: &&str| !all.contains(&format!("{word}s").as_str());
-        all.iter().copied().filter(has_no_plural).collect::<Vec<_>>().join("/")
+        all.iter().copied().filter(has_no_plural).collect::<Vec<_>>()
     };
-    (0..words[0].len()).map(word).collect::<Vec<_>>().join(" ")
+    let places: Vec<Vec<&str>> = (0..words[0].len()).map(word).collect();
+    if places.iter().filter(|place| place.len() > 1).count() > 1 {
+        return clauses.join(" or ");
+    }
+    places.iter().map(|place| place.join("/")).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]
@@ -197,5 +201,6 @@ mod tests {
         let merge = |a: &str, b: &str| merged(&[a.to_owned(), b.to_owned()]);
         assert_eq!(merge("lz4, 1 consumer", "lz4, 3 consumers"), "lz4, 1/3 consumers");
         assert_eq!(merge("acks=1, keys fixed, lz4", "acks=0, lz4"), "lz4");
+        assert_eq!(merge("5 records/s", "unlimited rate"), "5 records/s or unlimited rate");
     }
 }
