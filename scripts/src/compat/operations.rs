@@ -8,12 +8,21 @@ use crate::tools::python;
 use std::path::{Path, PathBuf};
 
 /// The commits of the releases from which `cargo xtask releases` upgrades, oldest first.
-pub(crate) const RELEASES: [&str; 4] = ["7b6f476", "919a7f9", "e4b4a877", "d3aeaa57"];
+pub(crate) const RELEASES: [&str; 5] = ["7b6f476", "919a7f9", "e4b4a877", "d3aeaa57", "a0a89e1b"];
 /// The commit of the newest release, with which the regression checks compare the checkout.
-pub(crate) const LAST_RELEASE: &str = "a0a89e1b";
+pub(crate) const LAST_RELEASE: &str = RELEASES[RELEASES.len() - 1];
 /// The releases that have a Helm chart.
 pub(crate) const RELEASES_WITH_CHART: &[&str] = RELEASES.split_at(2).1;
 const PROGRAMS: [&str; 2] = ["weir", "loadgen"];
+/// Overrides the profile of each release, so that its build is short and reuses the dependencies
+/// that another release has compiled.
+const RELEASE_PROFILE: [&str; 5] = [
+    "--config=profile.dev.opt-level=0",
+    "--config=profile.dev.debug=false",
+    "--config=profile.dev.debug-assertions=false",
+    "--config=profile.dev.package.'*'.opt-level=0",
+    "--config=profile.dev.package.'*'.debug-assertions=false",
+];
 
 /// Follows the README and the manual on real processes. Only the scenarios whose names contain
 /// `only` run. With `client`, only the program of `docs/clients.md` in that language runs.
@@ -67,27 +76,41 @@ fn run_script(script: &str, only: &str, env: &[(&str, &Path)]) -> Done {
     )
 }
 
-/// Builds the programs of a release into `target/releases/COMMIT`, unless they are there.
+/// Builds the programs of a release into `target/releases/COMMIT`, unless they are there. All
+/// releases share one target directory, so that their common dependencies compile once.
 pub(crate) fn build_release(commit: &str) -> Done {
     let home = top().join("target/releases");
     let (programs, source) = (home.join(commit), home.join(commit).join("source"));
-    if PROGRAMS.iter().all(|program| programs.join(program).exists()) {
+    let is_built = |commit| PROGRAMS.iter().all(|name| home.join(commit).join(name).exists());
+    if is_built(commit) {
         return Ok(());
     }
     let failed = |error: std::io::Error| format!("{}: {error}", programs.display());
+    std::fs::create_dir_all(&programs).map_err(failed)?;
+    // Cargo's own lock covers neither the extraction nor the move of the programs.
+    let lock = std::fs::File::create(home.join("build.lock")).map_err(failed)?;
+    lock.lock().map_err(failed)?;
+    if is_built(commit) {
+        return Ok(());
+    }
     std::fs::create_dir_all(&source).map_err(failed)?;
     let (dir, archive) = (source.display().to_string(), programs.join("source.tar"));
     let archive = archive.display().to_string();
     steps::run("git", &["archive", "--output", &archive, commit])?;
-    steps::run("tar", &["-xf", &archive, "-C", &dir])?;
-    let (manifest, target) = (format!("{dir}/Cargo.toml"), format!("{dir}/target"));
+    // Cargo tells the crates of two releases with the same version apart only by the times of
+    // their files. With `-m`, the files are newer than everything that it has built.
+    steps::run("tar", &["-xmf", &archive, "-C", &dir])?;
+    let (manifest, target) = (format!("{dir}/Cargo.toml"), home.join("build"));
     let build =
         ["build", "--quiet", "--locked", "--workspace", "--bin", "weir", "--bin", "loadgen"];
-    let place = ["--manifest-path", &manifest, "--target-dir", &target];
-    steps::run("cargo", &[&build[..], &place, &["--config", "profile.dev.opt-level=0"]].concat())?;
+    let place = ["--manifest-path", &manifest, "--target-dir", &target.display().to_string()];
+    steps::run("cargo", &[&build[..], &place, &RELEASE_PROFILE].concat())?;
     for program in PROGRAMS {
-        let built = source.join("target/debug").join(program);
+        let built = target.join("debug").join(program);
         std::fs::rename(built, programs.join(program)).map_err(failed)?;
+    }
+    if RELEASES.into_iter().all(is_built) {
+        std::fs::remove_dir_all(target).map_err(failed)?;
     }
     std::fs::remove_file(archive).and_then(|()| std::fs::remove_dir_all(source)).map_err(failed)
 }

@@ -10,7 +10,7 @@ from pathlib import Path
 from nodes import TOP, WEIR
 
 # The commit and the version of each release that has a chart.
-RELEASES = {"e4b4a877": "0.1.0", "d3aeaa57": "0.2.0"}
+RELEASES = {"e4b4a877": "0.1.0", "d3aeaa57": "0.2.0", "a0a89e1b": "0.3.0"}
 VERSION = re.search(r'(?m)^version = "(.+)"', (TOP / "Cargo.toml").read_text())[1]
 
 

@@ -57,6 +57,21 @@ def release_d3aeaa57_upgrades_and_rolls_back(release):
     upgrade_from(release, "d3aeaa57", "0.2.0", values)
 
 
+def release_a0a89e1b_upgrades_and_rolls_back(release):
+    """The pods of this chart carry their files, so the ConfigMap needs no check."""
+    image = {"repository": "weir-a0a89e1b", "tag": "0.3.0"}
+    values = SECURE | RACKS | {"balancer": {"enabled": True}, "image": image}
+    cluster_id = release.prepare().install(values, released_chart(release, "a0a89e1b")).settle()
+    volumes = claims(release)
+    with Load(release).running(release.client("admin")):
+        assert "would lose authentication" in release.refusal({}, "-f", "small.json")
+        for values in [{}, {"image": {"repository": "weir", "tag": ""}}]:
+            assert release.upgrade(values, "--wait").settle() == cluster_id
+        release.check("helm", "rollback", "weir", "1", "--wait")
+        assert release.settle() == cluster_id
+    assert claims(release) == volumes
+
+
 def pod_of_d3aeaa57_restarts_after_a_sync_that_prunes(release):
     """Argo CD applies the output of `helm template` in this way."""
     image = {"repository": "weir-d3aeaa57", "tag": "0.2.0"}
@@ -200,6 +215,7 @@ SCENARIOS = [
     credentials_change_only_in_steps_that_the_nodes_survive,
     release_e4b4a877_upgrades_and_rolls_back,
     release_d3aeaa57_upgrades_and_rolls_back,
+    release_a0a89e1b_upgrades_and_rolls_back,
     pod_of_d3aeaa57_restarts_after_a_sync_that_prunes,
     narrow_role_of_d3aeaa57_upgrades_and_can_enable_the_pod_checks,
     accepted_values_roll_out_and_back,

@@ -44,7 +44,8 @@ def serve(status):
     return server
 
 
-def registry_beside_a_proxy(release, site):
+def registry_beside_a_proxy(release, knows_proxies, site):
+    """A program that knows proxies tries the proxy first, and warns once when it bypasses it."""
     node, registry, current = site.nodes[1].standalone(), serve(200), Path(WEIR).parent
     site.weir("topic", "create", "orders", "--partitions", "1")
     produce(node.address, "orders", [(0, None, value) for value in VALUES])
@@ -61,18 +62,20 @@ def registry_beside_a_proxy(release, site):
         values = [json.loads(record).get("value_decoded") for record in done.stdout.splitlines()]
         return values, done.stderr
 
-    closed, failing = f"http://127.0.0.1:{free_port()}", [serve(403), serve(503), serve(None)]
+    closed = f"http://127.0.0.1:{free_port()}"
     (site.top / "client").write_text(f"weir.http.proxy={closed}")
     assert consume(current, "", "--command-config", site.top / "client")[0] == [None, None]
     assert consume(current, serve(200).url)[0] == ["hi", "hi"]
     assert registry.requests == 0, "the setting, or a proxy that works, was bypassed"
     load = ["--payload", "avro", "--rate", "10", "--duration", "1s", "--warmup", "0s"]
     for programs in (release, current):
+        tries = int(knows_proxies or programs == current)
+        failing = [serve(403), serve(503), serve(None)]
         for proxy in [closed, *(one.url for one in failing)]:
             values, errors = consume(programs, proxy)
             assert values == ["hi", "hi"], errors
-            assert errors.count("no_proxy") == (programs == current), errors
+            assert errors.count("no_proxy") == tries, errors
         output = site.top / programs.name
         done = run(closed, programs / "loadgen", *load, "--output", output)
         assert (output / "result.json").exists(), done.stderr
-    assert [one.requests for one in failing] == [1, 1, 1], "the client remembers the route"
+        assert [one.requests for one in failing] == [tries] * 3, "the client remembers the route"
