@@ -26,8 +26,16 @@ RESULTS = {
     "sweep.json": ["sweep", "--vary", "acks=1,all", "--rate", "500", *SHORT],
     "plan.json": ["plan", "--rate", "250", "--objective", "300ms", *SHORT],
 }
-OVERLOAD = ["--rate", "100000000", "--record-size", "100", "--duration", "2s", "--warmup", "0s"]
-OVERLOAD += ["--consume-rate", "100", "--drain-timeout", "1s"]
+# Whether these parts of result.json have content depends on how busy the machine is.
+TIMED = re.compile(
+    r"\.(spoiled|notes|invalid|bottleneck|own_limit|at_least_from_ms|held_back|consumer_lateness"
+    r"|lag|series|heat|broker_stages|anomalies|pauses|stolen_share|p99[.9]*_ms)\b"
+)
+# So do these fields of the files that have no schema.
+TIMED_WITHOUT_SCHEMA = re.compile(
+    r"(plan|sweep)\.json.*?\.(disagreeing|missed|first_round|warnings|details|usl|write_bytes"
+    r"|further_copy|utilization|\w*p99\w*|max_lag_records)\b"
+)
 
 
 def visible_aliases(text):
@@ -81,11 +89,34 @@ def admin_fields(site, program):
     return names
 
 
-def overload_fields(loadgen, out):
-    """Some fields have content only if a run falls behind, which a release's run may have done."""
-    line = [loadgen, *OVERLOAD, "--output", out]
-    subprocess.run(line, check=False, capture_output=True, timeout=300)
-    return fields(json.loads((out / "result.json").read_text()), "result.json")
+def declared_fields(schema, node, path):
+    """The names that `fields` can return for a value of this JSON schema."""
+    if "$ref" in node:
+        return declared_fields(schema, schema["$defs"][node["$ref"].split("/")[-1]], path)
+    kinds = node.get("type", [])
+    kinds = [kinds] if isinstance(kinds, str) else kinds
+    names = {path, *(f"{path}: {kind.replace('integer', 'number')}" for kind in kinds)}
+    parts = [(one, path) for one in node.get("anyOf", []) + node.get("oneOf", [])]
+    items = [node.get("items"), *node.get("prefixItems", [])]
+    parts += [(one, f"{path}[]") for one in items if isinstance(one, dict)]
+    parts += [(one, f"{path}.{name}") for name, one in node.get("properties", {}).items()]
+    return names.union(*(declared_fields(schema, *part) for part in parts))
+
+
+def timed_fields(loadgen):
+    """A run may leave empty what the release's run filled, so the schema supplies the names."""
+    schema = json.loads(subprocess.check_output([loadgen, "schema"]))
+    return set(filter(TIMED.search, declared_fields(schema, schema, "result.json")))
+
+
+def is_left_empty(name, names):
+    """Whether `name` is a part of a timed field that `names` has as null or as an empty list."""
+    match = TIMED_WITHOUT_SCHEMA.match(name)
+    if not match or match[0] not in names:
+        return False
+    return f"{match[0]}[]" not in names and not any(
+        f"{match[0]}: {kind}" in names for kind in ("boolean", "number", "string", "object")
+    )
 
 
 def result_fields(loadgen, out):

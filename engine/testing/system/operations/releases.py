@@ -9,6 +9,8 @@ from pathlib import Path
 
 import interfaces
 import released_inputs
+import released_plans
+import released_values
 from dataset import Dataset, committed
 from manual import follow, start_three
 from nodes import TOP, WEIR, free_port, until
@@ -21,8 +23,13 @@ from runner import main
 RELEASES = Path(os.environ.get("RELEASES", TOP / "target/releases"))
 LOADGEN = str(Path(WEIR).with_name("loadgen"))
 FIRST, WITH_CLUSTERS, WITH_HANDOVERS = "7b6f476", "919a7f9", "e4b4a877"
-WITH_BALANCER = "d3aeaa57"
+WITH_BALANCER, WITH_PROXIES = "d3aeaa57", "a0a89e1b"
+COMMITS = [FIRST, WITH_CLUSTERS, WITH_HANDOVERS, WITH_BALANCER, WITH_PROXIES]
 AUTHORIZER = ["--authorizer.class.name", "StandardAuthorizer", "--super.users", "User:ANONYMOUS"]
+
+
+def since(commit):
+    return COMMITS[COMMITS.index(commit) :]
 
 
 def use(site, release):
@@ -135,8 +142,9 @@ def names_remain(release, site):
         return re.match("loadgen .*--", name) and interfaces.accepts(LOADGEN, name.split()[1:])
 
     assert not is_hidden_flag("loadgen compare --no-such-flag")
-    new = names(LOADGEN, "new") | interfaces.overload_fields(LOADGEN, site.top / "overload")
-    missing = [name for name in old - new if not is_hidden_flag(name)]
+    new = names(LOADGEN, "new") | interfaces.timed_fields(LOADGEN)
+    missing = [name for name in old - new if not interfaces.is_left_empty(name, new)]
+    missing = [name for name in missing if not is_hidden_flag(name)]
     assert not missing, sorted(missing)
 
 
@@ -173,23 +181,34 @@ def write_fixture(release, site):
 
 
 SCENARIOS = {"stranded_offsets": stranded_offsets_return}
-for commit in (WITH_CLUSTERS, WITH_HANDOVERS, WITH_BALANCER):
+for commit in since(WITH_CLUSTERS):
     SCENARIOS[f"rolling_upgrade_{commit}"] = partial(rolling_upgrade, commit)
     for role in ("standalone", "member"):
         SCENARIOS[f"rollback_of_{role}_to_{commit}"] = partial(
             rollback, RELEASES / commit, role, commit != WITH_CLUSTERS
         )
-SCENARIOS[f"weir_cluster_lines_of_{WITH_HANDOVERS}"] = partial(
-    released_inputs.weir_cluster_lines, RELEASES / WITH_HANDOVERS
+for commit in since(WITH_BALANCER):
+    SCENARIOS[f"mixed_agents_of_{commit}"] = partial(mixed_agents, commit)
+    SCENARIOS[f"registry_beside_a_proxy_of_{commit}"] = partial(
+        registry_beside_a_proxy, RELEASES / commit, commit in since(WITH_PROXIES)
+    )
+SCENARIOS["values_of_changed_units"] = released_values.changed_units_are_found
+SCENARIOS["values_of_reused_plan_fields"] = partial(
+    released_plans.reused_plan_fields_are_found, RELEASES / WITH_BALANCER, RELEASES / WITH_PROXIES
 )
-SCENARIOS[f"mixed_agents_of_{WITH_BALANCER}"] = partial(mixed_agents, WITH_BALANCER)
-SCENARIOS[f"registry_beside_a_proxy_of_{WITH_BALANCER}"] = partial(
-    registry_beside_a_proxy, RELEASES / WITH_BALANCER
-)
-for commit in (WITH_HANDOVERS, WITH_BALANCER):
+for commit in since(WITH_HANDOVERS):
+    for case in released_plans.CASES:
+        # 0.1.0 does not plan replication through the bucket.
+        if (commit, case) != (WITH_HANDOVERS, "bucket"):
+            SCENARIOS[f"{case}_plan_values_of_{commit}"] = partial(
+                released_plans.plan_values, RELEASES / commit, case
+            )
+    SCENARIOS[f"weir_cluster_lines_of_{commit}"] = partial(
+        released_inputs.weir_cluster_lines, RELEASES / commit
+    )
     SCENARIOS[f"bucket_of_{commit}"] = partial(bucket_of, RELEASES / commit)
-for commit in (FIRST, WITH_CLUSTERS, WITH_HANDOVERS, WITH_BALANCER):
-    for replay in released_inputs.REPLAYS:
+for commit in COMMITS:
+    for replay in released_inputs.REPLAYS + released_values.COMPARISONS:
         SCENARIOS[f"{replay.__name__}_of_{commit}"] = partial(replay, RELEASES / commit)
     SCENARIOS[f"stopped_{commit}"] = partial(standalone, commit, "stop")
     SCENARIOS[f"killed_{commit}"] = partial(standalone, commit, "kill")
