@@ -119,9 +119,13 @@ def is_left_empty(name, names):
     )
 
 
-def result_fields(loadgen, out):
+def result_fields(loadgen, out, stored_plan=None):
+    """With `stored_plan`, the text of a plan.json, the program does not measure a plan."""
     names = set()
     for file, line in RESULTS.items():
+        if file == "plan.json" and stored_plan:
+            names |= fields(json.loads(stored_plan), file)
+            continue
         has_limit = file == "plan.json" and "plan --max-rate" in flags(loadgen, ("plan",))
         # At a lower rate, no run has the 1,000 samples that a p99 needs.
         line = [loadgen, *line, *["--max-rate", "8000"] * has_limit, "--output", out / file]

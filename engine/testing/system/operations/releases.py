@@ -125,14 +125,17 @@ def names_remain(release, site):
     node.extra = ["--weir.metrics.listen", metrics]
     data = Dataset(node.standalone().address)
 
-    def names(loadgen, out):
+    def names(loadgen, out, stored_plan=None):
         data.append(node.address, "orders", [(0, None, b"for the metrics")])
         found = interfaces.flags(node.program) | interfaces.admin_fields(site, node.program)
         found |= {f"loadgen {flag}" for flag in interfaces.flags(loadgen)}
         found |= interfaces.metrics(metrics) | interfaces.api_versions(node.address)
-        return found | interfaces.result_fields(loadgen, site.top / out)
+        return found | interfaces.result_fields(loadgen, site.top / out, stored_plan)
 
-    old = names(str(RELEASES / release / "loadgen"), "old")
+    # The first release writes no plan on a busy machine, so the one that it published stands in.
+    show = ["git", "-C", TOP, "show", f"{FIRST}:results/2026-11-21-plan/plan.json"]
+    stored_plan = subprocess.check_output(show) if release == FIRST else None
+    old = names(str(RELEASES / release / "loadgen"), "old", stored_plan)
     assert len(old) > 500, f"only {len(old)} names were found"
     node.stop()
     upgrade(node)
@@ -203,9 +206,11 @@ for commit in since(WITH_HANDOVERS):
             SCENARIOS[f"{case}_plan_values_of_{commit}"] = partial(
                 released_plans.plan_values, RELEASES / commit, case
             )
-    SCENARIOS[f"weir_cluster_lines_of_{commit}"] = partial(
-        released_inputs.weir_cluster_lines, RELEASES / commit
-    )
+    # 0.2.0 refused these lines without --lower-internal.
+    if commit != WITH_BALANCER:
+        SCENARIOS[f"weir_cluster_lines_of_{commit}"] = partial(
+            released_inputs.weir_cluster_lines, RELEASES / commit
+        )
     SCENARIOS[f"bucket_of_{commit}"] = partial(bucket_of, RELEASES / commit)
 for commit in COMMITS:
     for replay in released_inputs.REPLAYS + released_values.COMPARISONS:
@@ -221,4 +226,5 @@ if __name__ == "__main__":
     # needs more than the usual 8 MiB of stack.
     _, hard_limit = resource.getrlimit(resource.RLIMIT_STACK)
     resource.setrlimit(resource.RLIMIT_STACK, (64 << 20, hard_limit))
-    main(SCENARIOS)
+    # The comparison of names measures two plans, which takes five minutes on a busy machine.
+    main(SCENARIOS, limit="900")
