@@ -713,7 +713,7 @@ fn an_input_outside_the_tested_range_gets_a_plan_and_a_warning_that_names_it() {
 fn with_local_retention_cost_and_brokers_describe_the_cluster_without_tiering() {
     let [plan, local] = ["--local-retention 1h", "--tiering=false"]
         .map(|flags| Plan::of(&format!("--target-rate 50MB --zones 3 {flags}")));
-    for field in ["cost", "brokers", "needs", "p90"] {
+    for field in ["cost", "brokers", "needs", "p90", "bucket_replication", "demands_s"] {
         assert_eq!(plan.json[field], local.json[field], "{field}");
     }
     assert_eq!(plan.json["recommended"]["cost"], plan.json["tiering"]["cost"]);

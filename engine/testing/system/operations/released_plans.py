@@ -107,6 +107,9 @@ RESTORED = Rule(
     "With --local-retention they describe the cluster without tiered storage, as in 0.2.0.",
     ["a0a89e1b"],
 )
+RULED_OUT = Rule(
+    r"^bucket_replication\.recommended$", lambda _, new: new is False, "A flag rules it out."
+)
 
 
 def price(cost, name):
@@ -143,21 +146,25 @@ RELATIONS = {
 }
 
 
-def plan_of(loadgen, case, site):
+def plan_of(loadgen, case, site, extra=()):
     home, (line, optional) = Path(tempfile.mkdtemp(dir=site.top)), CASES[case]
     (home / "stored.json").write_bytes(subprocess.check_output(["git", "-C", TOP, "show", STORED]))
     known = flags(loadgen, ("plan",))
     line = [loadgen, "plan", "--from", "stored.json", *f"{PINNED} {line}".split()]
     line += [one for one in PINNED_IF_KNOWN + optional if f"plan {one.split('=')[0]}" in known]
-    line += ["--output", "plan"]
+    line += [*extra, "--output", "plan"]
     done = subprocess.run(line, cwd=home, check=False, capture_output=True, text=True, timeout=300)
     assert (home / "plan/plan.json").exists(), f"{line}: {done.stderr}"
     return with_relations(json.loads((home / "plan/plan.json").read_text()), RELATIONS)
 
 
 def plan_values(release, case, site):
-    old, new = (plan_of(program, case, site) for program in (release / "loadgen", LOADGEN))
-    assert_same(old, new, [RESTORED] * (case == "tiered") + RULES, release.name, 300)
+    # `cost` is that of direct replication in 0.2.0, and that of the winner in 0.3.0. No input tells
+    # the two apart, so the later meaning stays, and the upgrade page names this flag for the other.
+    extra = ["--bucket-replication=false"] * (case == "bucket" and release.name in FIRST_MODEL)
+    old, new = plan_of(release / "loadgen", case, site), plan_of(LOADGEN, case, site, extra)
+    own = [RESTORED] * (case == "tiered") + [RULED_OUT] * len(extra)
+    assert_same(old, new, own + RULES, release.name, 300)
 
 
 def reused_plan_fields_are_found(earlier, later, site):

@@ -63,10 +63,10 @@ fn design(plan: &Plan<'_>, design: &Design<'_>) -> Value {
     })
 }
 
-/// The recommended brokers with replication through the bucket, whether or not that wins.
-fn bucket_replication(plan: &Plan<'_>) -> Option<Value> {
-    let Design { question, hardware, layout, .. } = &plan.design;
-    let is_possible = plan.design.software() == Software::Weir
+/// The brokers of `best` with replication through the bucket, whether or not that wins.
+fn bucket_replication(plan: &Plan<'_>, best: &Design<'_>) -> Option<Value> {
+    let Design { question, hardware, layout, .. } = best;
+    let is_possible = best.software() == Software::Weir
         && question.workload.remote_followers(layout.replicas) > 0.0;
     let (put_price, get_price) = question.offers.requests.filter(|_| is_possible)?;
     let [direct, bucket] = [false, true].map(|bucket_replication| {
@@ -114,8 +114,8 @@ fn measured(plan: &Plan<'_>) -> Measured {
 }
 
 /// The fields that describe the inputs and the measurements.
-fn basis(plan: &Plan<'_>) -> Value {
-    let (args, best, measured) = (plan.args, &plan.design, measured(plan));
+fn basis(plan: &Plan<'_>, best: &Design<'_>) -> Value {
+    let (args, measured) = (plan.args, measured(plan));
     let record_bytes = best.question.workload.payload_bytes;
     let (cpu, sent, replicas) =
         (best.software().cpu_costs(), best.usage.traffic, best.layout.replicas);
@@ -175,7 +175,7 @@ fn comparisons(plan: &Plan<'_>) -> Value {
     };
     json!({
         "comparison": plan.comparison(), "msk": plan.msk.as_ref().map(|one| design(plan, one)),
-        "cheapest": design(plan, &plan.unconstrained), "bucket_replication": bucket_replication(plan),
+        "cheapest": design(plan, &plan.unconstrained),
         "alternatives": plan.alternatives.iter().map(alternative).collect::<Value>(),
         "assumptions": plan.assumptions.iter().map(assumption).collect::<Value>(),
         "objectives": plan.objectives.iter().map(objective).collect::<Value>(),
@@ -220,6 +220,7 @@ pub(super) fn of(plan: &Plan<'_>) -> Value {
         },
         "capacity": capacity, "fleet": Fleet::of(&best.mean), "recommended": validated(winner),
         "peer": plan.peer.as_ref().map(validated), "tiering": tiered.map(|one| design(plan, &one)),
+        "bucket_replication": bucket_replication(plan, best),
     });
     let mut baseline = design(plan, best);
     for name in ["software", "brokers", "binding", "partitions", "needs", "cost"] {
@@ -228,7 +229,7 @@ pub(super) fn of(plan: &Plan<'_>) -> Value {
     for name in ["validated", "confidence"] {
         all[name] = all["recommended"][name].clone();
     }
-    for mut part in [basis(plan), comparisons(plan)] {
+    for mut part in [basis(plan, best), comparisons(plan)] {
         all.as_object_mut()
             .into_iter()
             .zip(part.as_object_mut())
