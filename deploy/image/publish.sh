@@ -28,6 +28,11 @@ registry=${repository%%/*}
 # skopeo would send a name without a host to Docker Hub.
 [[ $repository == */?* && $registry == *[.:]* ]] ||
     fail "$1 names no registry; use the form registry.example.com/NAME or HOST:PORT/NAME"
+[[ ${repository#*/} =~ ^[a-z0-9]([a-z0-9._/-]*[a-z0-9])?$ ]] ||
+    fail "$1 is not a repository name; pass it without a tag"
+[[ $source_url == http*://?* ]] || fail "SOURCE_URL must be a URL, but is '$source_url'"
+password=$(cat)
+[[ $user && $password ]] || fail "pass a user as the second argument, and its password on standard input"
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -63,6 +68,7 @@ check_archives() {
         fail "pass one archive for amd64 and one for arm64; the archives are for $found"
     [[ $version != *" and "* ]] || fail "the archives have different versions: $version"
     [[ $revision != *" and "* ]] || fail "the archives are builds of different commits: $revision"
+    [[ $revision ]] || fail "the archives name no commit; build them with cargo xtask dist"
     [[ $version =~ ^[0-9]+\.[0-9]+\.[0-9]+(-[0-9A-Za-z.-]+)?$ ]] ||
         fail "the version '$version' cannot be a tag; use the form 1.2.3 or 1.2.3-rc.1"
 }
@@ -130,7 +136,7 @@ revision=$(label revision)
 check_archives
 digest=$(write_index)
 
-skopeo login --username "$user" --password-stdin "$registry" >/dev/null
+printf %s "$password" | skopeo login --username "$user" --password-stdin "$registry" >/dev/null
 # The upload sets no tag, so a failure leaves no tag on an incomplete image. It also creates the
 # repository, after which the registry reports a missing tag as such, and not as denied access.
 copy "oci:$layout" "docker://$repository@$digest"

@@ -144,7 +144,7 @@ class Registry:
         line = [TOP / "deploy/image/publish.sh", name or f"{self.address}/Owner/weir", USER, SOURCE]
         line += [archive.path for archive in archives]
         done = subprocess.run(line, input=password, capture_output=True, text=True, check=False)
-        assert password not in done.stdout + done.stderr, "the script printed the password"
+        assert not password or password not in done.stdout + done.stderr, "the password was printed"
         return done
 
     def publish(self, archives):
@@ -253,6 +253,9 @@ def refused_publication_sets_no_tag(_, registry):
     # With one archive, the script stops before it connects even if it accepts the name.
     for name in ["weir", "owner/weir", registry.address]:
         registry.assert_refused("names no registry", [amd64], name=name)
+    registry.assert_refused("without a tag", [amd64], name=f"{registry.address}/weir:1.0.0")
+    registry.assert_refused("on standard input", [amd64, arm64], password="")
+    registry.assert_refused("name no commit", registry.archives(revision=""))
     assert not (registry.top / "data/docker").exists(), "a refused run uploaded something"
 
     corrupt = registry.archive("arm64")
