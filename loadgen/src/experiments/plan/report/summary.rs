@@ -155,18 +155,21 @@ impl Plan<'_> {
             .zip(kafka.bill())
             .map(|(a, b)| (a.name, a.per_month().round() - b.per_month().round()));
         let excess: Vec<_> = excess.collect();
-        let [less, more] = [(-1.0, '-'), (1.0, '+')].map(|(direction, sign)| {
-            let parts = excess.iter().filter(|one| direction * one.1 >= 0.5);
-            let parts: Vec<_> =
-                parts.map(|(part, by)| format!("{part} ({sign}{})", thousands(by.abs()))).collect();
-            if parts.is_empty() { "no part of the bill".to_owned() } else { parts.join(", ") }
-        });
+        let [less, more] =
+            [(-1.0, '-', "less"), (1.0, '+', "more")].map(|(direction, sign, word)| {
+                let parts = excess.iter().filter(|one| direction * one.1 >= 0.5);
+                let parts: Vec<_> = parts
+                    .map(|(part, by)| format!("{part} ({sign}{})", thousands(by.abs())))
+                    .collect();
+                let sentence = format!(" Weir costs {word} for {}.", parts.join(", "));
+                if parts.is_empty() { String::new() } else { sentence }
+            });
         let durability = match self.design.mean.acks {
             -1 => " Weir fsyncs before it acknowledges, and Kafka does not.",
             _ => "",
         };
         format!(
-            "{name} costs {}: {}. Weir costs less for {less}. Weir costs more for {more}.{durability}{}",
+            "{name} costs {}: {}.{less}{more}{durability}{}",
             peer.price_text(),
             peer.text(),
             self.msk_text()

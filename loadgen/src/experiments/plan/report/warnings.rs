@@ -208,7 +208,7 @@ impl Plan<'_> {
             untested_inputs(&self.design.peak, self.design.question.workload.payload_bytes);
         (!inputs.is_empty()).then(|| {
             format!(
-                "The model was not tested with these inputs, so use --validate: {}.",
+                "The model was not tested with these inputs, which only --validate checks: {}.",
                 inputs.join("; ")
             )
         })
