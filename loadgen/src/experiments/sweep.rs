@@ -20,6 +20,9 @@ use model::text::redacted;
 use runtime::random::Random;
 use std::str::FromStr;
 
+/// A file name has at most 255 bytes, and that of a run also needs its number.
+const NAME_BYTES_MAX: usize = 240;
+
 /// Options of `loadgen sweep`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct SweepArgs {
@@ -136,7 +139,8 @@ fn directory(values: &Combination, points: &[Point]) -> String {
     let name: Vec<String> =
         values.iter().map(|(option, value)| format!("{option}-{value}")).collect();
     let name = name.join("_").replace(|c: char| !c.is_alphanumeric() && !"-_.".contains(c), "-");
-    // Values that differ only in punctuation share a name.
+    let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
+    // Values that differ only in punctuation, or after the limit, share a name.
     let runs = points.iter().flat_map(|point| &point.runs);
     let earlier =
         runs.filter(|run| run.directory.rsplit_once('_').is_some_and(|(own, _)| own == name));
@@ -204,12 +208,16 @@ pub(crate) async fn run(args: SweepArgs, session: Session) -> Result<ExitStatus,
         };
         sweep.write(ended.as_ref().err(), &output)?;
     }
-    ended.inspect_err(|_| output.abandon())?;
+    let has_loss = runs().any(|run| run.result.has_failed_verification());
+    ended.map_err(|failure| {
+        output.abandon();
+        let status = if has_loss { ExitStatus::RecordsLostOrRepeated } else { failure.status };
+        Failure { status, ..failure }
+    })?;
     let named = points.iter().flat_map(|Point { name, runs }| {
         runs.iter().zip(1..).map(move |(run, number)| (format!("{name} run {number}"), &run.result))
     });
     batch::write_junit(&args.run, named)?;
-    let has_loss = runs().any(|run| run.result.has_failed_verification());
     Ok(match session.is_interrupted() {
         true => ExitStatus::Interrupted,
         false if has_loss => ExitStatus::RecordsLostOrRepeated,
@@ -220,6 +228,12 @@ pub(crate) async fn run(args: SweepArgs, session: Session) -> Result<ExitStatus,
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn long_value_gives_a_valid_directory_name() {
+        let name = directory(&vec![("id".to_owned(), "é".repeat(300))], &[]);
+        assert!(name.len() <= 255 && name.ends_with("é_1"), "{name}");
+    }
 
     #[test]
     fn every_combination_is_generated_exactly_once() {

@@ -204,6 +204,14 @@ mod tests {
     }
 
     #[test]
+    fn long_values_stay_distinct_in_a_chart() {
+        let [.., image, _] = files(&["before.max.ms=9000000000000,after.max.ms=9000000000000"]);
+        assert!(image.contains("000 (1)<") && image.contains("000 (2)<"), "{image}");
+        let [.., image, _] = files(&["1,2", "1,2", "0,20", &format!("a,{}", "b".repeat(99))]);
+        assert!(image.contains(">option=0<") && image.contains(">option=20<"), "{image}");
+    }
+
+    #[test]
     fn kind_of_chart_follows_the_varied_values_and_each_point_links_to_its_run() {
         for (values, kind, order) in [
             (&["1"][..], "bars", "0"),

@@ -4,6 +4,8 @@ use super::caveats::{self, Caveat};
 use super::measures::{Measure, Reading};
 use super::point::{Point, Run, main_lag, main_latency, size_measures};
 use crate::report::charts::escape;
+use model::text::printable;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 /// The width of a chart, of which three fit side by side.
@@ -78,7 +80,10 @@ pub(super) fn draw(axes: &[Axis<'_>], points: &[Point], has_links: bool) -> Vec<
     // The clients compress and decompress, so their CPU time is the cost of a codec.
     others.extend(others.contains(&CompressionRatio).then_some(LoadgenCpu));
     others.retain(|of| !first.contains(of) && points.iter().any(|one| one.median(*of).is_some()));
-    let varied = varied(axes);
+    let labels: Vec<_> = axes.iter().map(|axis| labels(axis.values)).collect();
+    let axes = axes.iter().zip(&labels).map(|(axis, values)| Axis { name: axis.name, values });
+    let axes: Vec<_> = axes.collect();
+    let varied = varied(&axes);
     let draw = |measure| {
         let plot = Plot { measure, points, has_links };
         match varied[..] {
@@ -89,6 +94,16 @@ pub(super) fn draw(axes: &[Axis<'_>], points: &[Point], has_links: bool) -> Vec<
         }
     };
     first.into_iter().chain(others).map(draw).collect()
+}
+
+/// The values as printable text. They are numbered if shortening would make two of them alike.
+fn labels(values: &[String]) -> Vec<String> {
+    let labels: Vec<String> = values.iter().map(|value| printable(value).into_owned()).collect();
+    let short: BTreeSet<String> = labels.iter().map(|one| fit(one, LABEL_WIDTH_MAX)).collect();
+    if short.len() == labels.len() {
+        return labels;
+    }
+    labels.iter().zip(1..).map(|(label, number)| format!("{label} ({number})")).collect()
 }
 
 fn varied<'a>(axes: &[Axis<'a>]) -> Vec<Axis<'a>> {
@@ -306,12 +321,12 @@ impl Plot<'_> {
         let headings = panels.iter().fold(vec![String::new()], |headings, axis| {
             let pairs =
                 headings.iter().flat_map(|start| axis.values.iter().map(move |v| (start, v)));
-            pairs.map(|(start, value)| format!("{start}{}={value} ", axis.name)).collect()
+            pairs.map(|(start, value)| format!("{start}{}={value}\n", axis.name)).collect()
         });
         let (mut body, mut y) = (String::new(), TOP);
         for (panel, heading) in headings.iter().enumerate() {
-            if !panels.is_empty() {
-                body += &text("value", 0.0, y + 12.0, &fit(heading, width));
+            for line in heading.lines() {
+                body += &text("value", 0.0, y + 10.0, &fit(line, width));
                 y += 16.0;
             }
             body += &text("middle", (left + width) / 2.0, y + 8.0, columns.name);

@@ -21,6 +21,8 @@ pub(super) struct Folder {
     /// The path relative to the indexed directory.
     pub(super) name: String,
     pub(super) readme: Option<String>,
+    /// The conclusion of a sweep.
+    pub(super) conclusion: Option<String>,
     has_report: bool,
     has_chart: bool,
 }
@@ -97,6 +99,7 @@ impl Inventory {
         let folder = Folder {
             name: name.to_owned(),
             readme,
+            conclusion: conclusion(&dir.join(SWEEP_FILE)),
             has_report: has("report.html"),
             has_chart: has("chart.svg"),
         };
@@ -137,6 +140,14 @@ impl Inventory {
     fn keep<T>(&mut self, read: Result<T, String>) -> Option<T> {
         read.map_err(|why| self.unreadable.push(why)).ok()
     }
+}
+
+/// A sweep of a release up to 0.3.0 has none.
+fn conclusion(path: &Path) -> Option<String> {
+    let sweep: Value = read_json(path, "weir-loadgen-sweep").ok()?;
+    let (headline, details) = (&sweep["conclusion"]["headline"], &sweep["conclusion"]["details"]);
+    let details = details.as_array()?.iter().filter_map(Value::as_str);
+    Some(details.fold(headline.as_str()?.to_owned(), |text, detail| text + " " + detail))
 }
 
 fn read_json<T: DeserializeOwned>(path: &Path, format: &str) -> Result<T, String> {

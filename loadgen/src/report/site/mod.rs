@@ -130,7 +130,8 @@ fn comparison_section(
 /// README.md.
 fn other_result((folder, runs): &(Folder, Vec<Run>)) -> String {
     let mut out = format!("<div class=\"folder\"><h3>{}</h3>", folder.link());
-    out.extend(folder.readme.as_deref().map(readme::summary));
+    let conclusion = || Some(format!("<p>{}</p>", escape(folder.conclusion.as_deref()?)));
+    out.extend(folder.readme.as_deref().map(readme::summary).or_else(conclusion));
     out += &runs::losses(runs);
     out.extend(folder.chart(&format!("Charts of {}", escape(&folder.name))));
     out.extend(folder.readme.as_deref().map(|text| readme::details("Details", text)));
@@ -186,10 +187,15 @@ mod tests {
             ("sweep/README.md", "# sweep\n\nLag <grows>."),
             ("sweep/chart.svg", ""),
             ("sweep/sweep.json", "{}"),
+            (
+                "sweep2/sweep.json",
+                r#"{"format":"weir-loadgen-sweep","conclusion":{"headline":"<A>.","details":["B."]}}"#,
+            ),
         ]);
         let order = [
             "Lag &lt;grows&gt;.",
             "sweep/chart.svg",
+            "&lt;A&gt;. B.",
             "7 brokers",
             "at &lt;5%",
             "&lt;i&gt;CPU",

@@ -44,11 +44,14 @@ fn card(folder: &Folder, plan: &Value) -> String {
         }
     }
     let details = match (plan["comparison"].as_str(), plan["tiering"]["summary"].as_str()) {
-        (Some(comparison), _) => Some(("Designs and bills", comparison)),
-        (None, tiering) => tiering.map(|summary| ("Tiered storage", summary)),
+        (Some(comparison), _) => {
+            let own = winner["summary"].as_str().unwrap_or_default();
+            Some(("Designs and bills", format!("{own} {comparison}")))
+        }
+        (None, tiering) => tiering.map(|summary| ("Tiered storage", summary.to_owned())),
     };
     if let Some((label, text)) = details {
-        let _ = write!(out, "<details><summary>{label}</summary>{}</details>", escape(text));
+        let _ = write!(out, "<details><summary>{label}</summary>{}</details>", escape(&text));
     }
     for warning in plan["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         let _ = write!(out, "<p><small class=\"warning\">{}</small></p>", escape(warning));
