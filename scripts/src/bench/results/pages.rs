@@ -13,7 +13,7 @@ The brokers and their clients shared one small virtual machine, so CPU time and 
 latency and peak throughput do. Each page names its command, commit and machine. [Performance](../docs/performance.md) has the method,
 and [index.html](index.html) shows all results on one page.
 ";
-const PLANS: &str = "Each plan has the cheapest design under [the same rules](../docs/loadgen/capacity-planning.md), with its cost per month. Runs on three
+const PLANS: &str = "Each plan has the best design under [the same rules](../docs/loadgen/capacity-planning.md), with its cost per month. Runs on three
 brokers validated every Weir and Kafka design. The first plan is the README's load in one zone. The others are in three zones, with
 `linger.ms=50` (100 for replication through the bucket) and batches of up to 1 MB. The brokers and loadgen shared one machine, so the
 latency objectives are loose, and the CPU times are approximate.";
