@@ -193,6 +193,7 @@ pub struct ChunkWriter {
 }
 
 /// Copies of at least this many bytes bypass the CPU caches.
+#[cfg(any(test, target_arch = "x86_64"))]
 const PAST_CACHE_BYTES_MIN: usize = 8 * 1024;
 
 /// Copies `len` bytes between ranges that do not overlap. A long copy uses non-temporal stores, so
