@@ -238,6 +238,7 @@ fn superblock(bytes: &[u8], out: &mut Inspected) {
                 superblock.format_version,
                 superblock.generation
             );
+            say!(out, "  of superblock.0 and superblock.1, the higher generation is current");
             say!(out, "  cluster {}, node {}", superblock.cluster_id, superblock.node_id);
             say!(out, "  directory {}", superblock.directory_id);
             say!(out, "  journal version {}", superblock.versions.journal);
