@@ -88,4 +88,14 @@ impl Failure {
     pub(crate) fn usage(why: impl Into<String>) -> Self {
         Self::new(ExitStatus::BadUsage, &why.into())
     }
+
+    /// The failure of a command with several runs. If another run failed its verification, the exit
+    /// status reports that, because a script must not mistake a loss for an error that it can retry.
+    pub(crate) fn after_runs(self, has_loss: bool) -> Self {
+        if !has_loss || self.status == ExitStatus::Interrupted {
+            return self;
+        }
+        let message = format!("{}; another run failed its verification", self.message);
+        Self { status: ExitStatus::RecordsLostOrRepeated, message }
+    }
 }

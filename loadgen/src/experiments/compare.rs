@@ -70,7 +70,11 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatu
             args.rounds
         );
     }
-    let (points, tally) = run_rounds(&args, &sides, &session, &output).await?;
+    let mut points = ["A", "B"].map(|name| Point { name: name.to_owned(), runs: Vec::new() });
+    let tally = run_rounds(&args, &sides, &mut points, &session, &output).await;
+    let mut runs = points.iter().flat_map(|side| &side.runs);
+    let has_loss = runs.any(|run| run.result.has_failed_verification());
+    let tally = tally.map_err(|failure| failure.after_runs(has_loss))?;
     let rounds = points[0].runs.iter().zip(&points[1].runs).filter(|(a, _)| a.is_counted);
     let pairs: Vec<_> = rounds.map(|(a, b)| [&a.result, &b.result]).collect();
     let runs = points.iter().enumerate().flat_map(|(at, Point { name, .. })| {
@@ -106,10 +110,10 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatu
 async fn run_rounds(
     args: &CompareArgs,
     sides: &[Variant; 2],
+    points: &mut [Point; 2],
     session: &Session,
     output: &Output,
-) -> Result<([Point; 2], Tally), Failure> {
-    let mut points = ["A", "B"].map(|name| Point { name: name.to_owned(), runs: Vec::new() });
+) -> Result<Tally, Failure> {
     let (mut valid_rounds, mut tally) = (0, Tally::default());
     for round in 0..(args.rounds * ATTEMPTS_PER_ROUND) as usize {
         if session.is_interrupted() || valid_rounds == args.rounds {
@@ -133,5 +137,5 @@ async fn run_rounds(
         points.iter_mut().for_each(|side| side.runs[round].is_counted = is_valid);
         valid_rounds += u32::from(is_valid);
     }
-    Ok((points, tally))
+    Ok(tally)
 }

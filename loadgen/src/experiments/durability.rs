@@ -226,10 +226,14 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitSt
         }
         let first = results.len();
         for (name, run) in runs {
-            let dir = output.subdirectory(name)?;
-            let target = Target::of(&run.args)?;
-            results
-                .push(Run::new(name.clone(), execute(&run.args, &target, &session, &dir).await?));
+            let ran = async {
+                let dir = output.subdirectory(name)?;
+                execute(&run.args, &Target::of(&run.args)?, &session, &dir).await
+            };
+            let has_loss =
+                exit_status(&cells, args.run.brokers) == ExitStatus::RecordsLostOrRepeated;
+            let result = ran.await.map_err(|failure| failure.after_runs(has_loss))?;
+            results.push(Run::new(name.clone(), result));
         }
         let cell = cell(acks, level, *keyed, &results[first..]);
         let line = format!(

@@ -107,12 +107,12 @@ pub(crate) async fn run(args: MixArgs, session: Session) -> Result<ExitStatus, F
         }
     });
     runtime::all(all.collect()).await;
-    let mut runs = Vec::new();
-    for (text, result) in args.loads.iter().zip(found.into_inner()) {
-        runs.push(NamedRun {
-            name: redacted(text),
-            result: result.expect("every workload has finished")?,
-        });
+    let (found, mut runs) = (found.into_inner(), Vec::new());
+    let has_loss = found.iter().flatten().flatten().any(RunResult::has_failed_verification);
+    for (text, result) in args.loads.iter().zip(found) {
+        let result = result.expect("every workload has finished");
+        let result = result.map_err(|failure| failure.after_runs(has_loss))?;
+        runs.push(NamedRun { name: redacted(text), result });
     }
     report(&runs, &output)?;
     batch::write_junit(&args.run, runs.iter().map(|run| (run.name.clone(), &run.result)))?;

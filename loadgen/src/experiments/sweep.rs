@@ -211,8 +211,7 @@ pub(crate) async fn run(args: SweepArgs, session: Session) -> Result<ExitStatus,
     let has_loss = runs().any(|run| run.result.has_failed_verification());
     ended.map_err(|failure| {
         output.abandon();
-        let status = if has_loss { ExitStatus::RecordsLostOrRepeated } else { failure.status };
-        Failure { status, ..failure }
+        failure.after_runs(has_loss)
     })?;
     let named = points.iter().flat_map(|Point { name, runs }| {
         runs.iter().zip(1..).map(move |(run, number)| (format!("{name} run {number}"), &run.result))

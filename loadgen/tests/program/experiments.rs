@@ -53,6 +53,37 @@ fn search_and_sweep_write_reports_and_invalid_experiments_are_rejected() {
     assert!(code == Some(1) && text.contains("A"), "both sides must be given: {text}");
 }
 
+#[test]
+#[ignore = "uses real time: cargo xtask check"]
+fn loss_decides_the_exit_code_even_if_the_next_run_cannot_start() {
+    let _machine = MACHINE.read();
+    let losing = "--duration 1s --warmup 0s --acks 1 --partitions 1 --fault power-cut@500ms+100ms \
+                  --topic-config weir.durability=memory";
+    let has_loss = |(command, first, second): (&str, &str, &str)| {
+        let dir = temporary();
+        let runs = dir.path().join("result");
+        // A file takes the place of the second run's directory.
+        let block = format!("--fault=exec@100ms=touch {}", runs.join(second).display());
+        let flags: Vec<_> = command.split('|').chain(words(losing)).chain([&*block]).collect();
+        let output = common::loadgen(&flags, &dir);
+        let text = String::from_utf8_lossy(&output.stderr);
+        let json = std::fs::read_to_string(runs.join(first).join("result.json")).expect(&text);
+        let has_loss = serde_json::from_str::<serde_json::Value>(&json).unwrap()["exit_code"] == 3;
+        assert!(text.contains(second), "{text}");
+        assert_eq!(output.status.code(), Some(if has_loss { 3 } else { 1 }), "{command}: {text}");
+        has_loss
+    };
+    let commands = [
+        ("sweep|--vary=rate=2000|--repeat=2", "rate-2000_1", "rate-2000_2"),
+        ("compare|||--rate=2000", "a-01", "b-01"),
+        ("search|--from=2000|--assert=e2e.p50<=5s", "trial-01", "trial-02"),
+    ];
+    let losses = std::thread::scope(|scope| {
+        commands.map(|one| scope.spawn(move || has_loss(one))).map(|run| run.join().unwrap())
+    });
+    assert!(losses.contains(&true), "the power cut loses records");
+}
+
 /// The exit code and the output of a dry run with `|`-separated arguments, in this directory.
 fn dry_run(line: &str, dir: &TemporaryDir) -> (Option<i32>, String) {
     let mut program = common::program();

@@ -310,15 +310,14 @@ pub(crate) async fn run(mut args: SearchArgs, session: Session) -> Result<ExitSt
     let deciding = trials.rfind(|(trial, _)| confirmed.is_none_or(|rate| trial.rate == rate));
     let named = deciding.map(|(trial, result)| (format!("{} records/s", trial.rate), result));
     batch::write_junit(&args.run, named)?;
-    looked?;
+    let has_loss = searching.results.iter().any(RunResult::has_failed_verification);
+    looked.map_err(|failure| failure.after_runs(has_loss))?;
     let too_few = searching.trials.iter().any(|trial| trial.said == TrialOutcome::TooFew);
     let is_undecided = search.failed.is_some_and(|(_, outcome)| outcome != TrialOutcome::Fail)
         || searching.trials.last().is_some_and(|trial| trial.said == TrialOutcome::Unknown);
     Ok(match confirmed {
         _ if session.is_interrupted() => ExitStatus::Interrupted,
-        _ if searching.results.iter().any(RunResult::has_failed_verification) => {
-            ExitStatus::RecordsLostOrRepeated
-        }
+        _ if has_loss => ExitStatus::RecordsLostOrRepeated,
         Some(_) => ExitStatus::Success,
         None if too_few || is_undecided => ExitStatus::Inconclusive,
         None => ExitStatus::ObjectiveMissed,
