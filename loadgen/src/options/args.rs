@@ -153,8 +153,8 @@ pub(crate) struct Args {
     /// Send records at even intervals, or at random intervals with the same mean rate
     #[arg(long, value_enum, default_value = "constant", help_heading = "Load")]
     pub(crate) arrivals: Arrivals,
-    /// Value size in bytes: N, uniform:A..B, lognormal:MEAN,SIGMA[,MAX], zipf:MIN..MAX,S,
-    /// weighted:256=60,1k=30 or file:PATH (uses the file's line lengths)
+    /// Value size in bytes: N, uniform:A..B, lognormal:MEAN,SIGMA[,MAX] (default MAX: 16 MiB),
+    /// zipf:MIN..MAX,S, weighted:256=60,1k=30 or file:PATH (uses the file's line lengths)
     #[arg(long, default_value = "1024", help_heading = "Load")]
     pub(crate) record_size: Sizes,
     /// Keys: none, sequential, fixed, round-robin:N, uniform:N, zipf:N,S, lognormal:N,SIGMA or file:PATH

@@ -4,6 +4,7 @@
 use crate::load::Warmup;
 use crate::load::envelope::{ENVELOPE_BYTES, HEADER};
 use crate::load::schedule::Arrivals;
+use crate::load::sizes::Sizes;
 use crate::options::args::{Args, GroupProtocol, OffsetReset};
 use model::Compression;
 use model::limits::{BATCH_HEADER_BYTES, MESSAGE_MAX_BYTES_DEFAULT};
@@ -176,9 +177,13 @@ impl Args {
         if bytes <= limit || self.compression_type != Compression::None {
             return Ok(());
         }
+        let smaller = match self.record_size {
+            Sizes::LogNormal { .. } => "limit the size with lognormal:MEAN,SIGMA,MAX, or use",
+            _ => "use smaller records or",
+        };
         Err(format!(
             "{flag}: a batch with one record needs {bytes} bytes, but the topic has \
-             max.message.bytes={limit}; use smaller records or --topic-config \
+             max.message.bytes={limit}; {smaller} --topic-config \
              max.message.bytes={bytes}"
         ))
     }
@@ -207,6 +212,11 @@ mod tests {
             ("--consumer-delay 1ms --consumers 6", "partitions", "--partitions 6"),
             ("--replication-factor 3", "--brokers", "--brokers 3"),
             ("--record-size 2000000", "max.message", "--topic-config max.message.bytes=2000101"),
+            (
+                "--record-size lognormal:1k,1",
+                "SIGMA,MAX",
+                "--topic-config max.message.bytes=17000000",
+            ),
         ] {
             let why = check(line).expect_err(line);
             assert!(why.contains(named), "{line}: {why}");
