@@ -129,7 +129,14 @@ fn comparison_section(
 /// Renders the index entry of an experiment with its runs, or of a folder that has only a
 /// README.md.
 fn other_result((folder, runs): &(Folder, Vec<Run>)) -> String {
-    let mut out = format!("<div class=\"folder\"><h3>{}</h3>", folder.link());
+    let first_line = folder.readme.as_deref().and_then(|text| text.lines().next());
+    let heading = match first_line.and_then(|line| line.strip_prefix("# ")) {
+        Some(title) if !folder.name.ends_with(title) => {
+            format!("{} <small>({})</small>", escape(title), folder.link())
+        }
+        _ => folder.link(),
+    };
+    let mut out = format!("<div class=\"folder\"><h3>{heading}</h3>");
     let conclusion = || Some(format!("<p>{}</p>", escape(folder.conclusion.as_deref()?)));
     out.extend(folder.readme.as_deref().map(readme::summary).or_else(conclusion));
     out += &runs::losses(runs);
@@ -184,7 +191,7 @@ mod tests {
                 r#"{"format":"weir-loadgen-plan","brokers":7.0,"confidence":"at <5%"}"#,
             ),
             ("plan-small/report.html", ""),
-            ("sweep/README.md", "# sweep\n\nLag <grows>."),
+            ("sweep/README.md", "# <Lag>\n\nLag <grows>."),
             ("sweep/chart.svg", ""),
             ("sweep/sweep.json", "{}"),
             (
@@ -193,6 +200,7 @@ mod tests {
             ),
         ]);
         let order = [
+            "<h3>&lt;Lag&gt; <small>(sweep)",
             "Lag &lt;grows&gt;.",
             "sweep/chart.svg",
             "&lt;A&gt;. B.",

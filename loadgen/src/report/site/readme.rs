@@ -22,7 +22,7 @@ pub(super) fn inline(text: &str) -> String {
     html["<p>.".len()..html.len() - "</p>".len()].trim_start().to_owned()
 }
 
-/// The HTML of each block, without the title, which repeats the folder's name.
+/// The HTML of each block, without the title, which the index shows as a heading.
 fn blocks(markdown: &str) -> Vec<String> {
     let markdown = markdown.trim_start_matches('\u{feff}');
     let (mut blocks, mut html, mut closers) = (Vec::new(), String::new(), Vec::new());

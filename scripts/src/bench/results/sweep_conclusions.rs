@@ -25,7 +25,7 @@ fn extremes<'p>(points: &[&'p Point], field: &str) -> Result<[&'p Point; 2], Str
 }
 
 fn range(points: &[&Point], field: &str) -> Result<String, String> {
-    Ok(extremes(points, field)?.map(|point| point.cell(field)).join(" to "))
+    Ok(extremes(points, field)?.map(|point| point.phrase(field)).join(" to "))
 }
 
 /// A phrase such as "raised the lag from 1 to 5".
@@ -35,7 +35,7 @@ fn change([from, to]: [&Point; 2], field: &str, what: &str) -> Result<String, St
         factor if factor < FACTOR_MIN.recip() => "lowered",
         _ => "hardly changed",
     };
-    Ok(format!("{verb} {what} from {} to {}", from.cell(field), to.cell(field)))
+    Ok(format!("{verb} {what} from {} to {}", from.phrase(field), to.phrase(field)))
 }
 
 pub(crate) fn consumers(sweep: &Points) -> Sentences {
@@ -92,7 +92,7 @@ pub(crate) fn codecs(sweep: &Points) -> Sentences {
         of_rate.filter(|point| codec(point) != "none").collect()
     };
     let span = |points: &[&Point], field: &str| {
-        let named = |point: &Point| format!("{} ({})", point.cell(field), codec(point));
+        let named = |point: &Point| format!("{} ({})", point.phrase(field), codec(point));
         Ok::<_, String>(extremes(points, field)?.map(named).join(" to "))
     };
     Ok([
@@ -101,12 +101,12 @@ pub(crate) fn codecs(sweep: &Points) -> Sentences {
              {} CPU seconds per million records, against {} without compression.",
             span(&at("10000"), RATIO)?,
             span(&at("10000"), CLIENT_CPU)?,
-            sweep.at(&["none", "10000"])?.cell(CLIENT_CPU)
+            sweep.at(&["none", "10000"])?.phrase(CLIENT_CPU)
         ),
         format!(
             "At full speed, the throughput was {} records/s, against {} without compression.",
             span(&at("max"), ACKNOWLEDGED)?,
-            sweep.at(&["none", "max"])?.cell(ACKNOWLEDGED)
+            sweep.at(&["none", "max"])?.phrase(ACKNOWLEDGED)
         ),
     ])
 }
@@ -116,9 +116,9 @@ pub(crate) fn acks(sweep: &Points) -> Sentences {
         let [none, leader, all] = ["0", "1", "all"].map(|acks| sweep.at(&[acks, rate]));
         Ok::<_, String>(format!(
             "{}, {} and {}",
-            none?.cell(field),
-            leader?.cell(field),
-            all?.cell(field)
+            none?.phrase(field),
+            leader?.phrase(field),
+            all?.phrase(field)
         ))
     };
     Ok([
@@ -160,7 +160,7 @@ mod tests {
         let behind = "consumers_fell_behind";
         let usual = [(3, 12, 900, behind), (6, 8, 20, ""), (12, 12, 10, "")];
         let text = consumers(&sweep(&usual).unwrap()).unwrap().concat();
-        for part in ["at least 6 partitions", "at most 1,000 records/s", "<=10.0 to <=20.0"] {
+        for part in ["at least 6 partitions", "at most 1,000 records/s", "most 10 to at most 20 "] {
             assert!(text.contains(part), "{text}");
         }
         for caveat in [behind, "invalid", "verification_failed"] {

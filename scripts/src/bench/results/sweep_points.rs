@@ -1,6 +1,6 @@
 //! The combinations and figures of a stored `sweep.json`.
 
-use crate::bench::spread::figure;
+use crate::bench::spread::{figure, thousands};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -49,8 +49,14 @@ impl Point {
 
     /// A figure with the mark of its bound.
     pub(crate) fn cell(&self, field: &str) -> String {
-        let mark = self.bounds.get(field).map_or("", String::as_str);
-        self.number(field).map_or("unknown".to_owned(), |value| format!("{mark}{}", figure(value)))
+        let Some(value) = self.number(field) else { return "unknown".to_owned() };
+        let number = if field == LAG { thousands(value.round() as u64) } else { figure(value) };
+        self.bounds.get(field).cloned().unwrap_or_default() + &number
+    }
+
+    /// A figure for a sentence, with its bound in words.
+    pub(crate) fn phrase(&self, field: &str) -> String {
+        self.cell(field).replace(">=", "at least ").replace("<=", "at most ").replace('~', "about ")
     }
 }
 
