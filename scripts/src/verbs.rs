@@ -285,7 +285,7 @@ pub(crate) enum Verb {
         #[arg(long, default_value_t = 8)]
         seconds: u64,
     },
-    /// Measure published scenarios, store them in results/, and update docs/performance.md
+    /// Measure published scenarios, store them in results/, and update the README
     Results(publish::Options),
 }
 
