@@ -169,10 +169,46 @@ impl Retention {
     }
 }
 
+/// The topics that several concurrent runs name with `--topic`. They exist before the first run
+/// starts and until the last one ends, so that no run creates or deletes the topic of another.
+pub(crate) struct SharedTopics<'a> {
+    /// Each run that shares its `--topic`, with the topics that were created for it.
+    runs: Vec<(&'a Args, Vec<String>)>,
+}
+
+impl<'a> SharedTopics<'a> {
+    pub(crate) fn of(runs: &[&'a Args]) -> Self {
+        let users = |run: &Args| runs.iter().filter(|other| other.topic == run.topic).count();
+        let sharing = runs.iter().filter(|run| run.topic.is_some() && users(run) > 1);
+        Self { runs: sharing.map(|run| (*run, Vec::new())).collect() }
+    }
+
+    pub(crate) async fn create(&mut self, target: &Target) -> Result<(), Failure> {
+        for (args, created) in &mut self.runs {
+            let (mut connection, _) = bootstrap(target.servers(), &args.client()).await?;
+            topics_of(&mut connection, args, 0, created).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the created topics that none of their runs keeps.
+    pub(crate) async fn delete(&self, target: &Target) {
+        for (args, created) in &self.runs {
+            if !self.runs.iter().any(|(run, _)| run.topic == args.topic && keeps_topics(run)) {
+                delete_topics(args, target, created).await;
+            }
+        }
+    }
+}
+
+fn keeps_topics(args: &Args) -> bool {
+    // Deleting a topic would also delete the offsets of the watched group.
+    args.keep_topic || args.watch_group.is_some()
+}
+
 /// Deletes the topics that a run created, unless they are to be kept.
 pub(super) async fn delete_topics(args: &Args, target: &Target, created: &[String]) {
-    // Deleting a topic would also delete the offsets of the watched group.
-    if args.keep_topic || args.watch_group.is_some() || target.is_temporary() {
+    if created.is_empty() || keeps_topics(args) || target.is_temporary() {
         return;
     }
     if let Ok((mut connection, _)) = bootstrap(target.servers(), &args.client()).await {

@@ -1,6 +1,6 @@
 //! loadgen's producers and consumers behave as Kafka's clients do.
 
-use crate::common::{embedded_broker, loadgen, result, temporary, words};
+use crate::common::{embedded_broker, loadgen, result, start_broker, temporary, words};
 use crate::{CLOSED, MACHINE};
 use serde_json::Value;
 use std::io::{Read, Write};
@@ -128,6 +128,30 @@ fn throttle_times_are_honoured_and_reported() {
     assert!(number(&json, "/batches/fetches") <= 40.0, "{text}");
     assert_eq!(json["throughput"]["consumed_records"], 400, "{text}");
     assert!(text.contains("The cluster throttled") && text.contains("200 ms"), "{text}");
+}
+
+#[test]
+#[ignore = "uses real time: cargo xtask check"]
+fn loads_of_a_mix_share_a_new_topic_until_the_last_one_ends() {
+    let _machine = MACHINE.read();
+    let broker = start_broker();
+    // The second mix would refuse a topic that the first one left behind.
+    for partitions in [2, 3] {
+        let dir = temporary();
+        let common = format!(
+            "mix --bootstrap-server {} --topic shared --partitions {partitions} --rate 100 --warmup 0s",
+            broker.address
+        );
+        let loads = ["--load", "--duration 300ms", "--load", "--duration 1500ms"];
+        let output = loadgen(&[&words(&common)[..], &loads].concat(), &dir);
+        let text = String::from_utf8_lossy(&output.stderr);
+        for load in ["load-1", "load-2"] {
+            let json = std::fs::read(dir.path().join(format!("result/{load}/result.json")));
+            let result: Value = serde_json::from_slice(&json.expect(&text)).unwrap();
+            let verification = &result["verification"];
+            assert!(verification["complete"] == true && verification["lost"] == 0, "{text}");
+        }
+    }
 }
 
 #[test]
