@@ -230,9 +230,14 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitSt
                 let dir = output.subdirectory(name)?;
                 execute(&run.args, &Target::of(&run.args)?, &session, &dir).await
             };
-            let has_loss =
-                exit_status(&cells, args.run.brokers) == ExitStatus::RecordsLostOrRepeated;
-            let result = ran.await.map_err(|failure| failure.after_runs(has_loss))?;
+            let result = ran.await.map_err(|failure| {
+                // The finished runs of this combination count too.
+                cells.extend(
+                    (first < results.len()).then(|| cell(acks, level, *keyed, &results[first..])),
+                );
+                let status = exit_status(&cells, args.run.brokers);
+                failure.after_runs(status == ExitStatus::RecordsLostOrRepeated)
+            })?;
             results.push(Run::new(name.clone(), result));
         }
         let cell = cell(acks, level, *keyed, &results[first..]);
