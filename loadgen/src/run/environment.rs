@@ -112,6 +112,7 @@ fn is_in_changed_checkout() -> Option<bool> {
         ":(top)",
         ":(top,exclude)results",
         ":(top,exclude)docs",
+        ":(top,exclude)README.md",
     ])?;
     Some(!changed.is_empty())
 }
