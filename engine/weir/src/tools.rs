@@ -41,8 +41,8 @@ pub(crate) fn inspect(files: &[PathBuf], details: bool) -> ExitCode {
         for file in files {
             if file.is_dir() {
                 print_error(format!(
-                    "{0}: the path is a directory; specify files such as {0}/superblock.0 or \
-                     {0}/partitions/*/*.log, or check the whole directory with `weir repair`",
+                    "{}: the path is a directory; specify files, such as superblock.0 or \
+                     partitions/*/*.log of a data directory, or check all of them with `weir repair`",
                     file.display()
                 ));
                 worst = worst.max(1);

@@ -59,7 +59,8 @@ pub(super) fn of(combinations: &[Combination], points: &[Point]) -> Conclusion {
     details.extend(others.into_iter().filter_map(|measure| ranking(measure, &passed)));
     let mut limits = Vec::new();
     if !passed.is_empty() && passed.len() < valid.len() {
-        limits.push("This summary omits the latency and lag of failed combinations.".to_owned());
+        let omitted = if rated.len() > passed.len() { "the latency and lag of " } else { "" };
+        limits.push(format!("This summary omits {omitted}failed combinations."));
     }
     if rated.len() > 1 && rated.iter().any(|point| point.counted().count() < RUNS_MIN) {
         limits.push(format!(

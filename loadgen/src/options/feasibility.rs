@@ -178,7 +178,9 @@ impl Args {
             return Ok(());
         }
         let smaller = match self.record_size {
-            Sizes::LogNormal { .. } => "limit the size with lognormal:MEAN,SIGMA,MAX, or use",
+            Sizes::LogNormal { .. } => {
+                "lower the MAX of lognormal:MEAN,SIGMA,MAX (by default 16 MiB), or use"
+            }
             _ => "use smaller records or",
         };
         Err(format!(
