@@ -114,12 +114,16 @@ pub(crate) fn codecs(sweep: &Points) -> Sentences {
 pub(crate) fn acks(sweep: &Points) -> Sentences {
     let listed = |rate: &str, field: &str| {
         let [none, leader, all] = ["0", "1", "all"].map(|acks| sweep.at(&[acks, rate]));
-        Ok::<_, String>(format!(
-            "{}, {} and {}",
-            none?.phrase(field),
-            leader?.phrase(field),
-            all?.phrase(field)
-        ))
+        // In a list, a leading "at least" would seem to apply to every figure.
+        let item = |point: &Point| {
+            let phrase = point.phrase(field);
+            let trailing =
+                [("at least ", "more"), ("at most ", "less")].iter().find_map(|(words, side)| {
+                    Some(format!("{} or {side}", phrase.strip_prefix(words)?))
+                });
+            trailing.unwrap_or(phrase)
+        };
+        Ok::<_, String>(format!("{}, {} and {}", item(none?), item(leader?), item(all?)))
     };
     Ok([
         format!(
