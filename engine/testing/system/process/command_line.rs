@@ -30,7 +30,7 @@ fn invalid_arguments_and_config_files_fail_with_an_exit_code_and_an_explanation(
         (["serve", "--config", &at("none.toml")], 2, "none.toml: No such file"),
         (["serve", "--log.dirs", &at("link")], 1, "a dangling link"),
         (["serve", "--log.dirs", &at("file")], 1, "is a file"),
-        (["inspect", "--details", &at(".")], 1, "specify files such as"),
+        (["inspect", "--details", &at(".")], 1, "specify files, such as superblock.0"),
     ] {
         let (found, text) = exit_code_and_stderr(&args);
         assert_eq!(found, Some(code), "{args:?}: {text}");
