@@ -47,11 +47,19 @@ pub(super) fn check_writable(path: &Path) -> Result<(), String> {
         Ok(found) if found.is_file() => OpenOptions::new().write(true).open(path).map(drop),
         Ok(_) => Err(io::Error::other("it is not a regular file")),
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            fs::write(path, "").and_then(|()| fs::remove_file(fs::canonicalize(path)?))
+            fs::write(path, "").and_then(|()| remove_if_present(path))
         }
         Err(error) => Err(error),
     };
     opened.map_err(|error| unwritable(path, &error))
+}
+
+/// Removes the file that `path` resolves to, unless another process has done so.
+fn remove_if_present(path: &Path) -> io::Result<()> {
+    match fs::canonicalize(path).and_then(fs::remove_file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 impl Heartbeat {
@@ -110,6 +118,13 @@ impl Heartbeat {
 mod tests {
     use super::*;
     use crate::failures::format_error;
+
+    #[test]
+    fn file_that_another_process_has_removed_is_no_error() {
+        let absent = std::env::temp_dir().join("weir-absent-directory/heartbeat");
+        assert!(remove_if_present(&absent).is_ok());
+        assert!(check_writable(&absent).is_err(), "a missing directory is still refused");
+    }
 
     #[test]
     fn paused_watcher_works_but_a_denied_or_hung_one_does_not() {
