@@ -55,7 +55,7 @@ const DRAIN_AFTER_ABORT: Duration = Duration::from_secs(2);
 /// The timeout for collecting the outcomes of the producers or of the consumers. With the timeout
 /// for the clean-up, it ensures that a run ends whatever the cluster does.
 const WORKERS_TIMEOUT: Duration = STOP_WITHIN.saturating_add(Duration::from_secs(1));
-const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The default command: performs one run and writes its reports.
 pub(crate) async fn run(args: Args, session: Session) -> Result<ExitStatus, Failure> {

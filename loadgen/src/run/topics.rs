@@ -4,10 +4,13 @@ use crate::exit::Failure;
 use crate::options::applicability;
 use crate::options::args::Args;
 use crate::options::given::is_typed;
+use crate::run::execute::CLEAN_UP_TIMEOUT;
 use crate::run::target::Target;
 use crate::workers::batch_sizing::MessageLimit;
 use crate::workers::consumer::group_id;
-use client::{Cluster, Connection, Settings, TopicView, create, delete, describe, open_any};
+use client::{
+    Cluster, Connection, Settings, TopicView, create, delete, describe, open_any, within,
+};
 use std::collections::BTreeMap;
 use wire::messages::{
     CreatableTopicConfig, DeleteGroupsRequest, DeleteGroupsResponse, DescribeConfigsRequest,
@@ -195,7 +198,7 @@ impl<'a> SharedTopics<'a> {
     pub(crate) async fn delete(&self, target: &Target) {
         for (args, created) in &self.runs {
             if !self.runs.iter().any(|(run, _)| run.topic == args.topic && keeps_topics(run)) {
-                delete_topics(args, target, created).await;
+                let _ = within(CLEAN_UP_TIMEOUT, delete_topics(args, target, created)).await;
             }
         }
     }
