@@ -20,7 +20,9 @@ use crate::run::received::Received;
 use crate::run::replicas::ReplicaMonitor;
 use crate::run::reread::{Reread, reread};
 use crate::run::target::Target;
-use crate::run::topics::{bootstrap, clean_up, delete_topics, settings_of, topics_of};
+use crate::run::topics::{
+    CLEAN_UP_TIMEOUT, bootstrap, clean_up, delete_topics, settings_of, topics_of,
+};
 use crate::run::watched_group::{GroupWatcher, await_backlog};
 use crate::run::{cluster, cold_reads, environment, registry};
 use crate::session::Session;
@@ -55,7 +57,6 @@ const DRAIN_AFTER_ABORT: Duration = Duration::from_secs(2);
 /// The timeout for collecting the outcomes of the producers or of the consumers. With the timeout
 /// for the clean-up, it ensures that a run ends whatever the cluster does.
 const WORKERS_TIMEOUT: Duration = STOP_WITHIN.saturating_add(Duration::from_secs(1));
-pub(super) const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The default command: performs one run and writes its reports.
 pub(crate) async fn run(args: Args, session: Session) -> Result<ExitStatus, Failure> {

@@ -4,7 +4,6 @@ use crate::exit::Failure;
 use crate::options::applicability;
 use crate::options::args::Args;
 use crate::options::given::is_typed;
-use crate::run::execute::CLEAN_UP_TIMEOUT;
 use crate::run::target::Target;
 use crate::workers::batch_sizing::MessageLimit;
 use crate::workers::consumer::group_id;
@@ -12,11 +11,15 @@ use client::{
     Cluster, Connection, Settings, TopicView, create, delete, describe, open_any, within,
 };
 use std::collections::BTreeMap;
+use std::time::Duration;
 use wire::messages::{
     CreatableTopicConfig, DeleteGroupsRequest, DeleteGroupsResponse, DescribeConfigsRequest,
     DescribeConfigsResource, DescribeConfigsResponse, MetadataRequest, MetadataRequestTopic,
     MetadataResponse,
 };
+
+/// How long the deletion of topics and groups may delay the end of a run.
+pub(super) const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Connects to the first bootstrap server that responds. Also returns the server list with that
 /// server first.
