@@ -16,7 +16,7 @@ use crate::workers::progress::Window;
 use crate::workers::sender::BatchSender;
 use crate::workers::verifier::Span;
 use client::partition_of_key;
-use model::limits;
+use model::{Compression, limits};
 use runtime::clock::{self, Nanos};
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -24,6 +24,9 @@ use std::time::Duration;
 
 /// The maximum number of records that a producer generates before it yields to other tasks.
 pub(super) const BURST_RECORDS: u64 = 2_000;
+/// A producer that compresses yields after this time. It sends one request to a leader between two
+/// bursts, so a longer burst with a slow codec would fill the buffer while the cluster is idle.
+const COMPRESSION_BURST: Duration = Duration::from_micros(250);
 /// The number of records generated between two clock reads.
 const CLOCK_RECORDS: u64 = 64;
 /// A producer that lags its schedule by this much when the measurement starts skips its remaining
@@ -71,6 +74,8 @@ pub(super) struct Accumulator {
     /// The latest period in which the producer chose not to generate records, because it would not
     /// have sent them. It is no lateness, and their linger time runs during it.
     pub(super) idle: Range<Nanos>,
+    /// Whether the latest burst ended at one of its limits while more records were due.
+    pub(super) was_cut_short: bool,
     late_run: Run,
 }
 
@@ -115,6 +120,7 @@ impl Accumulator {
             generated: 0,
             held_back: false,
             idle: Range::default(),
+            was_cut_short: false,
             late_run: Run::default(),
         }
     }
@@ -125,13 +131,16 @@ impl Accumulator {
     pub(super) fn burst(
         &mut self,
         sender: &BatchSender,
-        records_max: u64,
+        mut records_max: u64,
     ) -> (Nanos, Option<Nanos>, u64) {
         let producer = &sender.producer;
         let (mut now, mut unix_ms) = (clock::now(), clock::unix_ms());
         let (mut burst, mut bytes_made, mut next_due) = (0, 0u64, None);
         let mut outcome = sender.outcome.borrow_mut();
         let mut queues = sender.queues.borrow_mut();
+        let compresses = producer.args.compression_type != Compression::None;
+        let yields_at = now + COMPRESSION_BURST;
+        self.was_cut_short = false;
         self.window = producer.progress.window();
         if now >= self.window.start() {
             self.skip_overdue_warmup(now, &mut outcome);
@@ -154,13 +163,18 @@ impl Accumulator {
                 break;
             }
             if burst >= records_max {
+                self.was_cut_short = true;
                 break;
             }
+            let batches = outcome.batches;
             bytes_made +=
                 self.append_record(sender, &mut queues, planned, (now, unix_ms), &mut outcome);
             self.schedule.advance();
             self.generated += 1;
             burst += 1;
+            if compresses && outcome.batches > batches && clock::now() >= yields_at {
+                records_max = burst;
+            }
         }
         outcome.lateness_interval.record_run(&mut self.late_run);
         outcome.raw_bytes += bytes_made;

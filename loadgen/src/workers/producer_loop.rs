@@ -191,7 +191,7 @@ async fn produce_one_by_one(sender: &Rc<BatchSender>, accumulator: &mut Accumula
 async fn produce(sender: &Rc<BatchSender>, accumulator: &mut Accumulator) {
     let args = &sender.producer.args;
     loop {
-        let (now, next_due, burst) = accumulator.burst(sender, BURST_RECORDS);
+        let (now, next_due, _) = accumulator.burst(sender, BURST_RECORDS);
         let Some(next_due) = next_due else { break };
         sender.send_ready(now);
         let linger_end = accumulator.next_linger_end(sender, now);
@@ -201,7 +201,7 @@ async fn produce(sender: &Rc<BatchSender>, accumulator: &mut Accumulator) {
             continue;
         }
         let full = sender.buffered_bytes.get() >= args.buffer_memory;
-        if burst >= BURST_RECORDS && !full {
+        if accumulator.was_cut_short && !full {
             timer::next_turn().await;
             continue;
         }

@@ -283,6 +283,17 @@ fn batches_that_compress_worse_than_estimated_stay_within_the_message_limit() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
+fn producer_with_a_slow_codec_sends_its_batches_as_it_compresses_them() {
+    let _machine = MACHINE.read();
+    let line = "--rate max --compression-type gzip --payload json --partitions 1 --acks 1 \
+                --producers 1 --consumers 0 --warmup 0s --duration 1s";
+    let (_, text, json) = run(&start(""), line);
+    // A request takes one batch. With one request for each burst of records, the share is 1 %.
+    assert!(number(&json, "/throughput/schedule_met") > 0.1, "{text}");
+}
+
+#[test]
 fn an_unreachable_advertised_address_is_named_before_the_run() {
     let _machine = MACHINE.read();
     let broker = start(&format!("--advertised.listeners {CLOSED}"));
