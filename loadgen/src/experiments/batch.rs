@@ -48,6 +48,11 @@ pub(super) fn warnings() -> Vec<String> {
     terminal::warnings().iter().map(sentence).collect()
 }
 
+/// The reason why an experiment ended early, as a sentence for its report.
+pub(super) fn failed_start(failure: &Failure) -> String {
+    format!("A run could not start: {}", redaction::message(&failure.message))
+}
+
 /// Writes the file of `--junit`, with one test suite for each named run.
 pub(super) fn write_junit<'r>(
     base: &Args,

@@ -219,26 +219,15 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitSt
         return batch::dry_run(&summary, runs.into_iter().map(|(name, run)| (name.clone(), run)));
     }
     let output = Output::create(args.run.output.as_deref(), "durability")?;
-    let (mut cells, mut results) = (Vec::new(), Vec::new());
+    let (mut cells, mut results, mut ended) = (Vec::new(), Vec::new(), Ok(()));
     for Combination { acks, level, keyed, runs } in &combinations {
-        if session.is_interrupted() {
+        if session.is_interrupted() || ended.is_err() {
             break;
         }
         let first = results.len();
-        for (name, run) in runs {
-            let ran = async {
-                let dir = output.subdirectory(name)?;
-                execute(&run.args, &Target::of(&run.args)?, &session, &dir).await
-            };
-            let result = ran.await.map_err(|failure| {
-                // The finished runs of this combination count too.
-                cells.extend(
-                    (first < results.len()).then(|| cell(acks, level, *keyed, &results[first..])),
-                );
-                let status = exit_status(&cells, args.run.brokers);
-                failure.after_runs(status == ExitStatus::RecordsLostOrRepeated)
-            })?;
-            results.push(Run::new(name.clone(), result));
+        ended = run_all(runs, &mut results, &session, &output).await;
+        if results.len() == first {
+            break;
         }
         let cell = cell(acks, level, *keyed, &results[first..]);
         let line = format!(
@@ -256,12 +245,29 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitSt
         cells.push(cell);
     }
     let named: Vec<_> = results.iter().map(|run| (run.directory.clone(), &run.result)).collect();
-    report(&args, &cells, &held, &named, &output)?;
+    // A run that cannot start ends the command, but the finished runs keep their report.
+    if ended.is_ok() || !cells.is_empty() {
+        report(&args, &cells, &held, &named, ended.as_ref().err(), &output)?;
+    }
+    let status = exit_status(&cells, args.run.brokers);
+    ended.map_err(|failure| failure.after_runs(status == ExitStatus::RecordsLostOrRepeated))?;
     batch::write_junit(&args.run, named)?;
-    Ok(match session.is_interrupted() {
-        true => ExitStatus::Interrupted,
-        false => exit_status(&cells, args.run.brokers),
-    })
+    Ok(if session.is_interrupted() { ExitStatus::Interrupted } else { status })
+}
+
+/// Performs the runs of one combination, until one cannot start.
+async fn run_all(
+    runs: &[(String, Variant)],
+    results: &mut Vec<Run>,
+    session: &Session,
+    output: &Output,
+) -> Result<(), Failure> {
+    for (name, run) in runs {
+        let dir = output.subdirectory(name)?;
+        let result = execute(&run.args, &Target::of(&run.args)?, session, &dir).await?;
+        results.push(Run::new(name.clone(), result));
+    }
+    Ok(())
 }
 
 fn format_count(lost: Option<u64>) -> String {
@@ -351,12 +357,14 @@ fn report(
     cells: &[Cell],
     held: &Held,
     runs: &[(String, &RunResult)],
+    error: Option<&Failure>,
     output: &Output,
 ) -> Result<(), Failure> {
     let (head, rows) = (REPORT_COLUMNS, rows(args, cells));
     let facts = all_facts(runs.iter().map(|(_, run)| *run).collect(), &held.facts());
     let facts = facts.into_iter().map(|(name, text)| format!("{name}: {text}")).collect();
-    let remarks = [facts, batch::warnings(), caveats::grouped_notes(runs)].concat();
+    let error = Vec::from_iter(error.map(batch::failed_start));
+    let remarks = [error, facts, batch::warnings(), caveats::grouped_notes(runs)].concat();
     let json = serde_json::json!({
         "format": "weir-loadgen-durability", "format_version": 2,
         "command": crate::run::environment::command(),

@@ -32,8 +32,7 @@ impl Sweep<'_> {
     /// Writes all files. `error` is the reason why the sweep stopped early.
     pub(super) fn write(&self, error: Option<&Failure>, output: &Output) -> Result<(), Failure> {
         let mut conclusion = sweep_conclusion::of(self.combinations, self.points);
-        let error = error.map(|failure| redaction::message(&failure.message));
-        conclusion.details.extend(error.map(|why| format!("A run could not start: {why}")));
+        conclusion.details.extend(error.map(batch::failed_start));
         conclusion.details.extend(batch::warnings());
         let json = json!({
             "format": "weir-loadgen-sweep", "format_version": 1,

@@ -84,6 +84,26 @@ fn loss_decides_the_exit_code_even_if_the_next_run_cannot_start() {
     assert!(losses.contains(&true), "the power cut loses records");
 }
 
+#[test]
+#[ignore = "uses real time: cargo xtask check"]
+fn durability_keeps_its_finished_runs_if_the_next_run_cannot_start() {
+    let _machine = MACHINE.read();
+    let dir = temporary();
+    // A file takes the place of the third run's directory.
+    std::fs::write(dir.path().join("acks-all_os_keyed_power-cut"), "").unwrap();
+    let line = "durability --acks all --key fixed --topic-config weir.durability=os --rate 500 \
+                --partitions 1 --duration 1s --warmup 0s --output";
+    let output = common::program().args(words(line)).arg(dir.path()).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{text}");
+    let read = |name| std::fs::read_to_string(dir.path().join(name)).expect(&text);
+    assert!(read("report.md").contains("A run could not start"));
+    // The exit code of a loss follows from these counts.
+    let json: serde_json::Value = serde_json::from_str(&read("durability.json")).unwrap();
+    assert_eq!(json["cells"][0]["wrong"].as_array().map(Vec::len), Some(1), "{json}");
+    assert!(json["cells"][0]["power_cut_lost"].is_null(), "{json}");
+}
+
 /// The exit code and the output of a dry run with `|`-separated arguments, in this directory.
 fn dry_run(line: &str, dir: &TemporaryDir) -> (Option<i32>, String) {
     let mut program = common::program();
