@@ -2,6 +2,7 @@
 
 use super::{Zipf, kept_as_text, lines_of, named, normal, number, range};
 use crate::load::envelope::ENVELOPE_BYTES;
+use crate::terminal::warn_once;
 use runtime::random::Random;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -55,7 +56,14 @@ impl FromStr for Sizes {
             ("lognormal", [mean, sigma, max @ ..]) if max.len() <= 1 => (|| {
                 let sigma = number(sigma).filter(|sigma| *sigma <= 4.0)?;
                 let max = max.first().map_or(Some(MAX_BYTES), |max| bytes(max))?;
-                Some(Self::LogNormal { mean: f64::from(bytes(mean)?), sigma, max })
+                let mean = bytes(mean)?;
+                if mean > max {
+                    warn_once(&format!(
+                        "--record-size: the mean of {mean} bytes cannot be reached, because no \
+                         record exceeds {max} bytes; raise MAX or lower MEAN"
+                    ));
+                }
+                Some(Self::LogNormal { mean: f64::from(mean), sigma, max })
             })(),
             ("zipf", [sizes, s]) => (|| {
                 let (min, max) = bytes_range(sizes)?;

@@ -145,6 +145,15 @@ fn contradictory_flags_are_refused_by_name() {
 }
 
 #[test]
+fn lognormal_mean_above_its_maximum_causes_one_warning() {
+    for (max, expected) in [("1k", 1), ("20k", 0)] {
+        let line = format!("sweep|--vary|acks=1,all|--record-size|lognormal:2k,1,{max}");
+        let (code, text) = dry_run(&line, &temporary());
+        assert_eq!((code, text.matches("raise MAX").count()), (Some(0), expected), "{text}");
+    }
+}
+
+#[test]
 fn time_without_a_unit_means_seconds_and_causes_one_warning() {
     let dir = directory_with_inputs();
     std::fs::write(dir.path().join("old.toml"), "consumer-delay = 7\nrate = 0.1").unwrap();
