@@ -72,7 +72,7 @@ pub(crate) fn print_lines(text: &str) {
 }
 
 /// The columns that a character occupies. A combining character counts as one, to be safe.
-fn width_of(character: char) -> usize {
+pub(crate) fn width_of(character: char) -> usize {
     Span::raw(&*character.encode_utf8(&mut [0; 4])).width().max(1)
 }
 

@@ -4,6 +4,7 @@ use super::caveats::{self, Caveat};
 use super::measures::{Measure, Reading};
 use super::point::{Point, Run, main_lag, main_latency, size_measures};
 use crate::report::charts::escape;
+use crate::terminal;
 use model::text::printable;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -122,24 +123,30 @@ fn is_rising(values: &[String]) -> bool {
 }
 
 /// The CSS class of a mark, and the sign after its value for readers who cannot see the colour.
-fn style(is_valid: bool, has_failed: bool) -> (&'static str, &'static str) {
-    match (is_valid, has_failed) {
+fn style(is_valid: bool, failure: Option<Caveat>) -> (&'static str, &'static str) {
+    match (is_valid, failure) {
+        (_, Some(Caveat::VerificationFailed)) => ("lost", " !!"),
         (false, _) => ("void", " ?"),
-        (true, true) => ("failed", " !"),
-        (true, false) => ("passed", ""),
+        (true, Some(_)) => ("failed", " !"),
+        (true, None) => ("passed", ""),
     }
 }
 
 /// The entries of the legend, each with the CSS class of its colour if it has one.
 pub(super) fn legend(axes: &[Axis<'_>], points: &[Point]) -> Vec<(Option<&'static str>, String)> {
+    let runs = || points.iter().flat_map(|point| &point.runs);
     let valid = points.iter().filter(|point| point.is_valid());
     let mut failures: Vec<_> = valid.filter_map(Point::failure).map(Caveat::label).collect();
     failures.sort_unstable();
     failures.dedup();
-    let has_void = points.iter().flat_map(|point| &point.runs).any(|run| !run.is_counted);
+    let lost = Caveat::VerificationFailed.label();
+    failures.retain(|label| *label != lost);
+    let has_loss = runs().any(|run| run.result.has_failed_verification());
+    let has_void = runs().any(|run| !run.is_counted);
     let has_dots = points.iter().any(|point| point.runs.len() > 1);
     let entries = [
         (varied(axes).len() > 1, None, "A stronger colour is a higher value."),
+        (has_loss, Some("lost"), &format!("!! {lost}")),
         (!failures.is_empty(), Some("failed"), &format!("! {}", failures.join(", or "))),
         (has_void, Some("void"), "? invalid or not counted"),
         (has_dots, None, "Values are medians, and small dots are single runs."),
@@ -152,17 +159,28 @@ pub(super) fn text(class: &str, x: f64, y: f64, content: &str) -> String {
     format!("<text class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\">{}</text>", escape(content))
 }
 
+/// An estimate of a label's width, because the reader's browser chooses the font.
+fn text_width(label: &str) -> f64 {
+    let share = |character: char| match character {
+        'M' | 'W' | 'm' | 'w' | '@' | '%' | '…' => 1.7,
+        'A'..='Z' => 1.3,
+        _ => terminal::width_of(character) as f64,
+    };
+    label.chars().map(share).sum::<f64>() * CHARACTER_WIDTH
+}
+
 /// Shortens a label to a width. It keeps the end, where values such as `KEY=VALUE` differ.
 fn fit(label: &str, width: f64) -> String {
-    match label.chars().count().saturating_sub((width / CHARACTER_WIDTH) as usize) {
-        0 => label.to_owned(),
-        excess => std::iter::once('…').chain(label.chars().skip(excess + 2)).collect(),
+    if text_width(label) <= width {
+        return label.to_owned();
     }
+    let ends = label.char_indices().rev().map(|(at, _)| format!("…{}", &label[at..]));
+    ends.take_while(|end| text_width(end) <= width).last().unwrap_or_default()
 }
 
 fn width_of(labels: impl IntoIterator<Item = impl AsRef<str>>) -> f64 {
-    let longest = labels.into_iter().map(|label| label.as_ref().chars().count()).max();
-    (longest.unwrap_or(0) as f64 * CHARACTER_WIDTH).min(LABEL_WIDTH_MAX)
+    let widths = labels.into_iter().map(|label| text_width(label.as_ref()));
+    widths.fold(0.0, f64::max).ceil().min(LABEL_WIDTH_MAX)
 }
 
 /// Maps values to the range from 0 to 1. A linear scale starts at 0, so that noise looks small.
@@ -206,7 +224,7 @@ impl Plot<'_> {
     }
 
     fn value(&self, point: &Point) -> String {
-        let (_, sign) = style(point.is_valid(), point.failure().is_some());
+        let (_, sign) = style(point.is_valid(), point.failure());
         match point.median(self.measure) {
             _ if point.runs.is_empty() => "not run".to_owned(),
             None => "unknown".to_owned(),
@@ -230,7 +248,7 @@ impl Plot<'_> {
             return format!("<g class=\"void\">{shapes}</g>");
         };
         let reading = point.median(self.measure);
-        let (class, _) = style(point.is_valid() && reading.is_some(), point.failure().is_some());
+        let (class, _) = style(point.is_valid() && reading.is_some(), point.failure());
         let title = self.tooltip(&point.name, reading, &point.caveat_labels());
         self.mark(class, run, &(title + shapes))
     }
@@ -247,8 +265,8 @@ impl Plot<'_> {
         let mut out = String::new();
         for (name, run) in point.named_runs().filter(|_| point.runs.len() > 1) {
             let Some(reading) = self.measure.of(&run.result) else { continue };
-            let has_failed = Caveat::all_of(&run.result).into_iter().any(Caveat::is_failure);
-            let ((class, _), (x, y)) = (style(run.is_counted, has_failed), place(reading.value));
+            let failure = Caveat::all_of(&run.result).into_iter().find(|one| one.is_failure());
+            let ((class, _), (x, y)) = (style(run.is_counted, failure), place(reading.value));
             let title = self.tooltip(&name, Some(reading), &caveats::verdict(&run.result));
             let dot = format!("{title}<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\"/>");
             out += &self.mark(class, run, &dot);
@@ -359,5 +377,36 @@ impl Plot<'_> {
         );
         let place = |value| (x + 4.0 + scale.at(value) * (width - 8.0), y + 28.0);
         self.link(point, &shapes) + &self.dots(point, place)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verdict::result::RunResult;
+
+    #[test]
+    fn label_of_wide_characters_keeps_fewer_of_them() {
+        let kept = ["0", "W", "語"].map(|one| fit(&one.repeat(40), 140.0).matches(one).count());
+        assert_eq!(kept, [18, 10, 9]);
+    }
+
+    #[test]
+    fn loss_and_overload_have_different_marks() {
+        let point = |change: fn(&mut RunResult)| {
+            let mut result = RunResult::example();
+            change(&mut result);
+            Point { name: String::new(), runs: vec![Run::new(String::new(), result)] }
+        };
+        let points = [
+            point(|run| run.exit_code = 3),
+            point(|run| run.lag.groups[0].trend = "growing".into()),
+        ];
+        let page = all(&[Axis { name: "x", values: &["a".into(), "b".into()] }], &points);
+        for part in
+            ["<a class=\"lost", " !!<", "!! failed verification<", ">! consumers fell behind<"]
+        {
+            assert!(page.contains(part), "{part}: {page}");
+        }
     }
 }

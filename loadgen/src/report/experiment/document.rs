@@ -16,7 +16,7 @@ dl{display:grid;grid-template-columns:auto 1fr;gap:.1em 1em;margin:0 0 1em;font-
 .charts{display:flex;flex-wrap:wrap;gap:0 24px;align-items:start}.charts>svg{max-width:100%;overflow:visible}.charts>div{flex:1 1 480px;min-width:0}\
 .charts>svg text{font-size:12px}.charts>svg .title{font-size:14px}.charts>div text{font-size:15px}.charts>div .title{font-size:18px}\
 svg .value{fill:var(--ink)}svg .middle{text-anchor:middle}svg .end{text-anchor:end}svg a:hover .value{text-decoration:underline}\
-.passed{--mark:#0072b2}.failed{--mark:#d55e00}.void{--mark:#9aa3ab}:is(.passed,.failed,.void) :is(rect,circle){fill:var(--mark)}\
+.passed{--mark:#0072b2}.failed{--mark:#d55e00}.lost{--mark:#c4269a}.void{--mark:#9aa3ab}:is(.passed,.failed,.lost,.void) :is(rect,circle){fill:var(--mark)}\
 .legend i{background:var(--mark)}svg a circle{stroke:var(--back);stroke-width:.7}.curve .line{stroke:#0072b2;stroke-opacity:.5}\
 .curve .value{stroke:var(--back);stroke-width:3;paint-order:stroke}\
 table,li{font-size:.88em}th,td{padding:.25em .45em}th{vertical-align:bottom}\

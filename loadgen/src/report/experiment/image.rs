@@ -13,7 +13,7 @@ const STYLE: &str = "\
 svg{overflow:visible}text{font:12px Helvetica,Arial,sans-serif;fill:#5b6570}\
 .title{font-size:14px;font-weight:600}.title,.value{fill:#1b1f24}\
 .middle{text-anchor:middle}.end{text-anchor:end}circle{stroke:#fff;stroke-width:.7}\
-.passed{fill:#0072b2}.failed{fill:#d55e00}.void{fill:#9aa3ab}\
+.passed{fill:#0072b2}.failed{fill:#d55e00}.lost{fill:#c4269a}.void{fill:#9aa3ab}\
 .grid{stroke:#d8dee4;fill:none}.line{stroke:#0072b2;stroke-opacity:.5;stroke-width:1.8;fill:none}";
 
 /// The image has no links, so it stays complete without the reports of the runs.
