@@ -58,7 +58,8 @@ impl Folder {
 
     /// The folder's chart.svg as an image, in which a browser runs no script. `title` is HTML.
     pub(super) fn chart(&self, title: &str) -> Option<String> {
-        self.has_chart.then(|| format!("<img src=\"{}/chart.svg\" alt=\"{title}\">", self.url()))
+        let image = format!("<img src=\"{}/chart.svg\" alt=\"{title}\">", self.url());
+        self.has_chart.then(|| format!("<div class=\"scroll\">{image}</div>"))
     }
 
     fn url(&self) -> String {
