@@ -85,7 +85,7 @@ impl Sweep {
         let (Self { title, setup, .. }, old) = (self, steps::read(&dir.join("README.md"))?);
         let at_max = self.flags.contains(",max").then_some(
             " With `rate=max`, the producer sends as fast as it can, so only the throughput is \
-             meaningful: the latency and the lag are those of full queues.",
+             meaningful: the latency and the lag depend on which queues are full.",
         );
         Ok(format!(
             "# {title}\n\n{}\n\n![{title}](chart.svg)\n\n```sh\n{}\n```\n\n\
