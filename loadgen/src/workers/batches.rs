@@ -18,6 +18,8 @@ pub(super) struct SealedBatch {
     pub(super) first_sequence: u64,
     pub(super) opened: Nanos,
     pub(super) was_sent: bool,
+    /// The part of `--buffer-memory` that the batch takes.
+    pub(super) buffered_bytes: u64,
 }
 
 impl SealedBatch {
@@ -83,6 +85,7 @@ impl PartitionQueue {
         slot: usize,
         bytes: BatchBytes,
         planned: Vec<Nanos>,
+        buffered_bytes: u64,
     ) -> &SealedBatch {
         let open = &mut self.open;
         let (first_sequence, opened) = (open.first_sequence, open.opened);
@@ -95,6 +98,7 @@ impl PartitionQueue {
             first_sequence,
             opened,
             was_sent: false,
+            buffered_bytes,
         });
         self.sealed.back().expect("pushed above")
     }
@@ -120,7 +124,7 @@ mod tests {
             if opened == 10 {
                 assert_eq!(queue.ready_at(linger), Some(Nanos(60)));
             }
-            queue.seal(0, BatchBytes::default(), Vec::new());
+            queue.seal(0, BatchBytes::default(), Vec::new(), 0);
         }
         let sent: Vec<SealedBatch> = queue.sealed.drain(..2).collect();
         sent.into_iter().for_each(|batch| queue.requeue(batch));

@@ -294,6 +294,20 @@ fn producer_with_a_slow_codec_sends_its_batches_as_it_compresses_them() {
 }
 
 #[test]
+#[ignore = "uses real time: cargo xtask check"]
+fn compression_does_not_lengthen_the_queue_of_a_producer_at_full_speed() {
+    let _machine = MACHINE.read();
+    let line = "--rate max --compression-type lz4 --compressibility 1 --buffer-memory 100KiB \
+                --partitions 1 --max-in-flight 1 --acks 1 --producers 1 --consumers 0 \
+                --warmup 0s --duration 1s";
+    let (_, text, json) = run(&proxied(Duration::from_millis(20), |_, _| {}), line);
+    let acknowledged =
+        number(&json, "/throughput/acknowledged_per_s") * number(&json, "/measured_s");
+    // The buffer holds 100 records, and two batches can exceed it.
+    assert!(number(&json, "/throughput/sent_records") - acknowledged < 150.0, "{text}");
+}
+
+#[test]
 fn an_unreachable_advertised_address_is_named_before_the_run() {
     let _machine = MACHINE.read();
     let broker = start(&format!("--advertised.listeners {CLOSED}"));

@@ -101,7 +101,7 @@ impl BatchSender {
         if let Some(sent) = self.in_flight_windows.borrow_mut().get_mut(batch.slot) {
             sent.end(batch.first_sequence);
         }
-        self.buffered_bytes.set(self.buffered_bytes.get() - batch.bytes.len() as u64);
+        self.buffered_bytes.set(self.buffered_bytes.get() - batch.buffered_bytes);
         batch.bytes.clear();
         batch.planned.clear();
         self.spare.borrow_mut().push((batch.bytes, batch.planned));

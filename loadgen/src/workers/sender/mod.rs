@@ -262,12 +262,18 @@ impl BatchSender {
         if bytes.len() > self.sizer.sealed_bytes_max && queue.open.planned.len() > 1 {
             return self.seal_in_halves(&bytes, slot, queue, outcome);
         }
-        let batch = queue.seal(slot, bytes, planned);
+        // A closed loop fills the buffer. With more batches than it holds without compression, a
+        // healthy cluster could not drain it in time.
+        let buffered = match self.producer.schedule.is_open_loop() {
+            true => bytes.len(),
+            false => bytes.len().max(uncompressed_bytes.min(self.sizer.full_bytes)),
+        };
+        let batch = queue.seal(slot, bytes, planned, buffered as u64);
         let (bytes, opened) = (batch.bytes.len() as u64, batch.opened);
         outcome.batches += 1;
         outcome.batch_records += batch.planned.len() as u64;
         outcome.batch_bytes += bytes;
-        self.buffered_bytes.set(self.buffered_bytes.get() + bytes);
+        self.buffered_bytes.set(self.buffered_bytes.get() + batch.buffered_bytes);
         self.list(slot, queue, opened);
     }
 
