@@ -221,7 +221,7 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitSt
     let output = Output::create(args.run.output.as_deref(), "durability")?;
     let (mut cells, mut results, mut ended) = (Vec::new(), Vec::new(), Ok(()));
     for Combination { acks, level, keyed, runs } in &combinations {
-        if session.is_interrupted() || ended.is_err() {
+        if ended.is_err() {
             break;
         }
         let first = results.len();
@@ -247,7 +247,11 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitSt
     let named: Vec<_> = results.iter().map(|run| (run.directory.clone(), &run.result)).collect();
     // A run that cannot start ends the command, but the finished runs keep their report.
     if ended.is_ok() || !cells.is_empty() {
-        report(&args, &cells, &held, &named, ended.as_ref().err(), &output)?;
+        let mut early_end = Vec::from_iter(ended.as_ref().err().map(batch::failed_start));
+        let total: usize = combinations.iter().map(|one| one.runs.len()).sum();
+        let signal = format!("A signal interrupted the command in run {} of {total}.", named.len());
+        early_end.extend(session.is_interrupted().then_some(signal));
+        report(&args, &cells, &held, &named, early_end, &output)?;
     }
     let status = exit_status(&cells, args.run.brokers);
     ended.map_err(|failure| failure.after_runs(status == ExitStatus::RecordsLostOrRepeated))?;
@@ -255,14 +259,14 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitSt
     Ok(if session.is_interrupted() { ExitStatus::Interrupted } else { status })
 }
 
-/// Performs the runs of one combination, until one cannot start.
+/// Performs the runs of one combination, until one cannot start or a signal arrives.
 async fn run_all(
     runs: &[(String, Variant)],
     results: &mut Vec<Run>,
     session: &Session,
     output: &Output,
 ) -> Result<(), Failure> {
-    for (name, run) in runs {
+    for (name, run) in runs.iter().take_while(|_| !session.is_interrupted()) {
         let dir = output.subdirectory(name)?;
         let result = execute(&run.args, &Target::of(&run.args)?, session, &dir).await?;
         results.push(Run::new(name.clone(), result));
@@ -357,14 +361,13 @@ fn report(
     cells: &[Cell],
     held: &Held,
     runs: &[(String, &RunResult)],
-    error: Option<&Failure>,
+    early_end: Vec<String>,
     output: &Output,
 ) -> Result<(), Failure> {
     let (head, rows) = (REPORT_COLUMNS, rows(args, cells));
     let facts = all_facts(runs.iter().map(|(_, run)| *run).collect(), &held.facts());
     let facts = facts.into_iter().map(|(name, text)| format!("{name}: {text}")).collect();
-    let error = Vec::from_iter(error.map(batch::failed_start));
-    let remarks = [error, facts, batch::warnings(), caveats::grouped_notes(runs)].concat();
+    let remarks = [early_end, facts, batch::warnings(), caveats::grouped_notes(runs)].concat();
     let json = serde_json::json!({
         "format": "weir-loadgen-durability", "format_version": 2,
         "command": crate::run::environment::command(),

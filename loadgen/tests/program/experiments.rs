@@ -3,6 +3,7 @@
 use crate::MACHINE;
 use crate::common::{self, temporary, words};
 use runtime::fs::TemporaryDir;
+use std::process::Stdio;
 
 #[test]
 #[ignore = "uses real time: cargo xtask check"]
@@ -102,6 +103,26 @@ fn durability_keeps_its_finished_runs_if_the_next_run_cannot_start() {
     let json: serde_json::Value = serde_json::from_str(&read("durability.json")).unwrap();
     assert_eq!(json["cells"][0]["wrong"].as_array().map(Vec::len), Some(1), "{json}");
     assert!(json["cells"][0]["power_cut_lost"].is_null(), "{json}");
+}
+
+#[test]
+#[ignore = "uses real time: cargo xtask check"]
+fn interrupted_durability_says_so_and_starts_no_further_run() {
+    let _machine = MACHINE.read();
+    let dir = temporary();
+    let line = "durability --acks 1 --key none --rate 500 --partitions 1 --duration 60s \
+                --quiet --output";
+    let mut command = common::program();
+    let mut process =
+        testkit::Process::spawn(command.args(words(line)).arg(dir.path()).stdout(Stdio::null()))
+            .unwrap();
+    let run = dir.path().join("acks-1_memory_unkeyed");
+    testkit::eventually("the first run starts", || run.join("series.jsonl").exists());
+    process.signal("INT").unwrap();
+    assert_eq!(process.exit_status().unwrap().code(), Some(130));
+    let report = std::fs::read_to_string(dir.path().join("report.md")).unwrap();
+    assert!(report.contains("interrupted the command in run 1 of 9"), "{report}");
+    assert!(!dir.path().join("acks-1_memory_unkeyed_killed").exists());
 }
 
 /// The exit code and the output of a dry run with `|`-separated arguments, in this directory.
