@@ -206,6 +206,7 @@ mod tests {
     fn long_values_stay_distinct_in_a_chart() {
         let [.., image, _] = files(&["before.max.ms=9000000000000,after.max.ms=9000000000000"]);
         assert!(image.contains("000 (1)<") && image.contains("000 (2)<"), "{image}");
+        assert!(image.contains(">(2) option=after.max.ms=9000000000000<"), "{image}");
         let [.., image, _] = files(&["1,2", "1,2", "0,20", &format!("a,{}", "b".repeat(99))]);
         assert!(image.contains(">option=0<") && image.contains(">option=20<"), "{image}");
     }

@@ -17,6 +17,8 @@ const SHRUNK_WIDTH_MAX: f64 = 480.0;
 const TOP: f64 = 26.0;
 const CHARACTER_WIDTH: f64 = 7.0;
 const LABEL_WIDTH_MAX: f64 = 140.0;
+/// The width of a numbered value in the legend.
+const KEY_WIDTH_MAX: f64 = 600.0;
 const ROW_HEIGHT: f64 = 34.0;
 /// Curves and heat maps are logarithmic if their values span more than this factor.
 const LINEAR_SPAN_MAX: f64 = 50.0;
@@ -60,7 +62,7 @@ pub(crate) fn all(axes: &[Axis<'_>], points: &[Point]) -> String {
     let charts: String = draw(axes, points, true).into_iter().map(element).collect();
     let entries = legend(axes, points).into_iter().map(|(class, words)| match class {
         Some(class) => format!("<span><i class=\"{class}\"></i>{words}</span>"),
-        None => format!("<span>{words}</span>"),
+        None => format!("<span>{}</span>", escape(&words)),
     });
     format!(
         "<p class=\"legend\"><span>Each value links to its run's latency histogram.</span>{}</p>\
@@ -97,14 +99,19 @@ pub(super) fn draw(axes: &[Axis<'_>], points: &[Point], has_links: bool) -> Vec<
     first.into_iter().chain(others).map(draw).collect()
 }
 
-/// The values as printable text. They are numbered if shortening would make two of them alike.
+/// Whether shortening would make two of the values alike.
+fn needs_numbers(values: &[String]) -> bool {
+    let short = values.iter().map(|value| fit(&printable(value), LABEL_WIDTH_MAX));
+    short.collect::<BTreeSet<_>>().len() < values.len()
+}
+
+/// The values as printable text, with the numbers of the legend if they need them.
 fn labels(values: &[String]) -> Vec<String> {
-    let labels: Vec<String> = values.iter().map(|value| printable(value).into_owned()).collect();
-    let short: BTreeSet<String> = labels.iter().map(|one| fit(one, LABEL_WIDTH_MAX)).collect();
-    if short.len() == labels.len() {
-        return labels;
+    let labels = values.iter().map(|value| printable(value).into_owned());
+    if !needs_numbers(values) {
+        return labels.collect();
     }
-    labels.iter().zip(1..).map(|(label, number)| format!("{label} ({number})")).collect()
+    labels.zip(1..).map(|(label, number)| format!("{label} ({number})")).collect()
 }
 
 fn varied<'a>(axes: &[Axis<'a>]) -> Vec<Axis<'a>> {
@@ -152,7 +159,13 @@ pub(super) fn legend(axes: &[Axis<'_>], points: &[Point]) -> Vec<(Option<&'stati
         (has_dots, None, "Values are medians, and small dots are single runs."),
     ];
     let shown = entries.into_iter().filter(|(applies, ..)| *applies);
-    shown.map(|(_, class, words)| (class, words.to_owned())).collect()
+    let keys = axes.iter().filter(|axis| needs_numbers(axis.values)).flat_map(|axis| {
+        axis.values.iter().zip(1..).map(|(value, number)| {
+            let value = printable(value);
+            (None, format!("({number}) {}={}", axis.name, fit(&value, KEY_WIDTH_MAX)))
+        })
+    });
+    shown.map(|(_, class, words)| (class, words.to_owned())).chain(keys).collect()
 }
 
 pub(super) fn text(class: &str, x: f64, y: f64, content: &str) -> String {
