@@ -25,7 +25,7 @@ use std::path::PathBuf;
 const HEADLINE: &str = "default";
 
 const STYLE: &str = "<style>a{color:light-dark(#0067a3,#56b4e9)}nav a{margin-right:1em;display:inline-block}\
-img{max-width:max(100%,700px)}.summary{font-size:.87em}.summary :is(th,td){text-align:left}\
+img{max-width:max(100%,600px)}.summary{font-size:.87em}.summary :is(th,td){text-align:left}\
 .summary td:is(:nth-child(3),:nth-child(4)){white-space:nowrap}h3{margin:1.4em 0 .3em}h4{margin:1.2em 0 .3em}\
 .grid2{display:grid;grid-template-columns:repeat(auto-fill,minmax(min(100%,330px),1fr));gap:.7em;margin:.6em 0}\
 .grid2>div{background:var(--tint);border-radius:6px;padding:.6em .8em;min-width:0}.grid2 p{margin:.2em 0}\

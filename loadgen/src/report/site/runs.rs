@@ -92,7 +92,7 @@ pub(super) fn losses<'r>(runs: impl IntoIterator<Item = &'r Run>) -> String {
         out += &format!(
             "<p class=\"verdict neutral\">{} lost records after a fault that loadgen injected to \
              measure such loss. The settings were: {}. The loss is a defect only if these settings \
-             promise to survive that fault; acks=0 promises nothing.</p>",
+             promise to survive that fault.</p>",
             counted(after_fault.len() as f64, "run"),
             escape(&settings.join("; "))
         );
