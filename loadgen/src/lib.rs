@@ -90,13 +90,26 @@ fn dispatch(cli: Cli) -> Result<ExitStatus, Failure> {
     }
 }
 
+/// Runs the command, and reports an error that ends it in the file of `--junit` too.
+fn dispatch_with_junit(cli: Cli) -> Result<ExitStatus, Failure> {
+    let is_plan = matches!(cli.command, Some(Command::Plan(_)));
+    let run = cli.run_args().filter(|run| !run.dry_run && !is_plan);
+    let Some(path) = run.and_then(|run| run.junit.clone()) else { return dispatch(cli) };
+    dispatch(cli).inspect_err(|failure| match report::junit::write_error(&path, failure) {
+        Err(unwritten) if unwritten.message != failure.message => {
+            status!("loadgen: {}", unwritten.message);
+        }
+        _ => {}
+    })
+}
+
 /// Runs the program with the arguments of this process.
 pub fn main() -> ExitCode {
     if let Some(code) = embedded::serve_if_requested().or_else(sink::serve_if_requested) {
         return code;
     }
     client::report_warnings_to(terminal::warn_once);
-    let ended = cli::parse(std::env::args_os()).and_then(dispatch);
+    let ended = cli::parse(std::env::args_os()).and_then(dispatch_with_junit);
     let ending = ended.unwrap_or_else(|failure| {
         let message = format!("loadgen: {}", redaction::message(failure.message.trim_end()));
         message.lines().for_each(terminal::print_status);

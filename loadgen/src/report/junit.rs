@@ -5,6 +5,7 @@
 
 use super::{charts, summary};
 use crate::exit::{ExitStatus, Failure};
+use crate::redaction;
 use crate::verdict::result::{Objective, Outcome, RunResult};
 use model::text::printable;
 use std::fmt::Write as _;
@@ -20,24 +21,46 @@ enum State {
     Skipped,
 }
 
+#[derive(Clone)]
 struct Case {
     name: String,
     state: State,
     message: String,
 }
 
+struct Suite {
+    name: String,
+    seconds: f64,
+    properties: Vec<(&'static str, String)>,
+    cases: Vec<Case>,
+}
+
 /// Writes one suite per run to `path`, and creates the file's directory if necessary.
 pub(crate) fn write(path: &Path, runs: &[(impl AsRef<str>, &RunResult)]) -> Result<(), Failure> {
-    let runs: Vec<_> = runs.iter().map(|(name, result)| (name.as_ref(), *result)).collect();
+    let suites: Vec<_> = runs.iter().map(|(name, result)| suite(name.as_ref(), result)).collect();
+    store(path, &suites)
+}
+
+/// Writes the error that ended the command, so that CI does not read the file of an earlier one.
+pub(crate) fn write_error(path: &Path, failure: &Failure) -> Result<(), Failure> {
+    let has_loss = failure.status == ExitStatus::RecordsLostOrRepeated;
+    let state = if has_loss { State::Failure } else { State::Error };
+    let why = redaction::message(&failure.message);
+    let message = format!("{why} (exit code {})", failure.status as u8);
+    let cases = vec![Case { name: "run".to_owned(), state, message }];
+    store(path, &[Suite { name: "loadgen".to_owned(), seconds: 0.0, properties: vec![], cases }])
+}
+
+fn store(path: &Path, suites: &[Suite]) -> Result<(), Failure> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     (directory.map_or(Ok(()), runtime::fs::create_dir_all))
-        .and_then(|()| std::fs::write(path, document(&runs)))
+        .and_then(|()| std::fs::write(path, document(suites)))
         .map_err(|error| Failure::own(format!("--junit {}: {error}", path.display())))
 }
 
-fn document(runs: &[(&str, &RunResult)]) -> String {
-    let all: Vec<Case> = runs.iter().flat_map(|(_, result)| cases(result)).collect();
-    let suites: String = runs.iter().map(|(name, result)| suite(name, result)).collect();
+fn document(suites: &[Suite]) -> String {
+    let all: Vec<Case> = suites.iter().flat_map(|suite| suite.cases.clone()).collect();
+    let suites: String = suites.iter().map(element).collect();
     format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites name=\"loadgen\" {}>\n{suites}\
          </testsuites>\n",
@@ -56,23 +79,27 @@ fn counts(cases: &[Case]) -> String {
     )
 }
 
-fn suite(name: &str, result: &RunResult) -> String {
-    let (name, cases) = (escape(name), cases(result));
-    let mut out = format!(
-        "  <testsuite name=\"{name}\" {} time=\"{:.3}\">\n    <properties>\n",
-        counts(&cases),
-        result.measured_s
-    );
-    for (key, value) in [
+fn suite(name: &str, result: &RunResult) -> Suite {
+    let properties = vec![
         ("cluster", summary::cluster(result)),
         ("load", summary::load_line(result)),
         ("faults", summary::faults_in_brief(result).unwrap_or_else(|| "none".to_owned())),
         ("seed", result.seed.to_string()),
-    ] {
-        let _ = writeln!(out, "      <property name=\"{key}\" value=\"{}\"/>", escape(&value));
+    ];
+    Suite { name: name.to_owned(), seconds: result.measured_s, properties, cases: cases(result) }
+}
+
+fn element(Suite { name, seconds, properties, cases }: &Suite) -> String {
+    let name = escape(name);
+    let mut out = format!(
+        "  <testsuite name=\"{name}\" {} time=\"{seconds:.3}\">\n    <properties>\n",
+        counts(cases)
+    );
+    for (key, value) in properties {
+        let _ = writeln!(out, "      <property name=\"{key}\" value=\"{}\"/>", escape(value));
     }
     out += "    </properties>\n";
-    for case in &cases {
+    for case in cases {
         let message = escape(&case.message);
         let content = match case.state {
             State::Passed => format!("<system-out>{message}</system-out>"),
@@ -160,7 +187,7 @@ mod tests {
     #[test]
     fn each_objective_becomes_a_junit_test_case_and_names_are_xml_escaped() {
         let result = with_objectives(&["PASS", "FAIL", "INCONCLUSIVE"]);
-        let xml = document(&[("a\"<b>&\x1b\u{ffff}", &result), ("second", &result)]);
+        let xml = document(&[suite("a\"<b>&\x1b\u{ffff}", &result), suite("second", &result)]);
         assert!(xml.contains("name=\"loadgen\" tests=\"10\" failures=\"2\" errors=\"2\""), "{xml}");
         assert!(xml.contains("name=\"a&quot;&lt;b&gt;&amp;\\u{1b}\u{fffd}\" tests=\"5\""), "{xml}");
         assert!(xml.contains("<failure message=\"e2e.p99&lt;=5ms: FAIL (measured 1.500)\""));

@@ -125,6 +125,29 @@ fn interrupted_durability_says_so_and_starts_no_further_run() {
     assert!(!dir.path().join("acks-1_memory_unkeyed_killed").exists());
 }
 
+#[test]
+fn run_that_cannot_start_replaces_an_older_junit_file_with_its_error() {
+    let dir = temporary();
+    // A file takes the place of the output directory.
+    std::fs::write(dir.path().join("<taken>"), "").unwrap();
+    for (command, is_replaced) in [
+        ("--rate 100", true),
+        ("sweep --vary acks=1,all", true),
+        ("search --assert e2e.p50<=5s", true),
+        ("durability", true),
+        ("sweep --vary partitions=1,none --dry-run", false),
+        ("plan", false),
+    ] {
+        std::fs::write(dir.path().join("junit.xml"), "older").unwrap();
+        let line = format!("{command} --junit junit.xml --output <taken>/out");
+        let output = common::program().current_dir(dir.path()).args(words(&line)).output().unwrap();
+        assert_eq!(output.status.code(), Some(1), "{command}: {output:?}");
+        let xml = std::fs::read_to_string(dir.path().join("junit.xml")).unwrap();
+        let has_error = xml.contains("errors=\"1\"") && xml.contains("&lt;taken&gt;");
+        assert!(if is_replaced { has_error } else { xml == "older" }, "{command}: {xml}");
+    }
+}
+
 /// The exit code and the output of a dry run with `|`-separated arguments, in this directory.
 fn dry_run(line: &str, dir: &TemporaryDir) -> (Option<i32>, String) {
     let mut program = common::program();
