@@ -20,9 +20,7 @@ use crate::run::received::Received;
 use crate::run::replicas::ReplicaMonitor;
 use crate::run::reread::{Reread, reread};
 use crate::run::target::Target;
-use crate::run::topics::{
-    CLEAN_UP_TIMEOUT, bootstrap, clean_up, delete_topics, settings_of, topics_of,
-};
+use crate::run::topics::{bootstrap, clean_up, delete_topics, settings_of, topics_of};
 use crate::run::watched_group::{GroupWatcher, await_backlog};
 use crate::run::{cluster, cold_reads, environment, registry};
 use crate::session::Session;
@@ -38,7 +36,7 @@ use crate::workers::pool::{Job, WorkerPool};
 use crate::workers::producer::ProducerOutcome;
 use crate::workers::progress::{Interval, Progress, STOP_WITHIN, Window};
 use crate::workers::racks::Racks;
-use client::{Connection, TopicView, within};
+use client::{Connection, TopicView};
 use runtime::clock::{self, Nanos};
 use runtime::{both, process, race, random, timer};
 use std::cell::{Cell, RefCell};
@@ -107,7 +105,7 @@ impl Ready {
         let (run, mut created) = (random::seed() >> 16, Vec::new());
         let ready = Self::prepare(args, target, run, &mut created).await;
         if ready.is_err() && !created.is_empty() {
-            let _ = within(CLEAN_UP_TIMEOUT, delete_topics(args, target, &created)).await;
+            delete_topics(args, target, &created).await;
         }
         ready
     }
@@ -319,8 +317,7 @@ pub(crate) async fn measure(
     let is_interrupted = reread.error.is_some() && session.is_interrupted();
     let cut = cut.or(is_interrupted.then_some(AbortReason::Interrupted));
     if !matches!(cut, Some(AbortReason::Unreachable(_))) {
-        let cleaning = clean_up(&args, target, &ready.created_topics, ready.job.run);
-        let _ = within(CLEAN_UP_TIMEOUT, cleaning).await;
+        clean_up(&args, target, &ready.created_topics, ready.job.run).await;
     }
     environment::complete(&mut ready.environment, monitor.stolen, args.io);
     let found = Measurements {

@@ -1,15 +1,16 @@
 //! Finds or creates the topics of a run, and deletes them and the run's groups afterwards.
 
 use crate::exit::Failure;
+use crate::numbers::counted;
 use crate::options::applicability;
 use crate::options::args::Args;
 use crate::options::given::is_typed;
 use crate::run::target::Target;
+use crate::terminal::warn_once;
 use crate::workers::batch_sizing::MessageLimit;
 use crate::workers::consumer::group_id;
-use client::{
-    Cluster, Connection, Settings, TopicView, create, delete, describe, open_any, within,
-};
+use client::{Cluster, Connection, Settings, TopicView, create, delete, describe, open_any};
+use runtime::timer::within;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::messages::{
@@ -18,8 +19,8 @@ use wire::messages::{
     MetadataResponse,
 };
 
-/// How long the deletion of topics and groups may delay the end of a run.
-pub(super) const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout for each step of the clean-up. The first step that exceeds it ends the clean-up.
+const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Connects to the first bootstrap server that responds. Also returns the server list with that
 /// server first.
@@ -201,7 +202,7 @@ impl<'a> SharedTopics<'a> {
     pub(crate) async fn delete(&self, target: &Target) {
         for (args, created) in &self.runs {
             if !self.runs.iter().any(|(run, _)| run.topic == args.topic && keeps_topics(run)) {
-                let _ = within(CLEAN_UP_TIMEOUT, delete_topics(args, target, created)).await;
+                delete_topics(args, target, created).await;
             }
         }
     }
@@ -212,33 +213,52 @@ fn keeps_topics(args: &Args) -> bool {
     args.keep_topic || args.watch_group.is_some()
 }
 
-/// Deletes the topics that a run created, unless they are to be kept.
-pub(super) async fn delete_topics(args: &Args, target: &Target, created: &[String]) {
+/// Deletes the topics that a run created, unless they are to be kept. If the cluster stops
+/// responding, it warns of the remaining topics and returns false.
+pub(super) async fn delete_topics(args: &Args, target: &Target, created: &[String]) -> bool {
     if created.is_empty() || keeps_topics(args) || target.is_temporary() {
-        return;
+        return true;
     }
-    if let Ok((mut connection, _)) = bootstrap(target.servers(), &args.client()).await {
-        for topic in created {
-            let _ = delete(&mut connection, topic).await;
+    let mut remaining = created;
+    let opened = within(CLEAN_UP_TIMEOUT, open_any(target.servers(), &args.client())).await;
+    if let Some(Ok((mut connection, _))) = opened {
+        while let [topic, rest @ ..] = remaining {
+            let deleted = within(CLEAN_UP_TIMEOUT, delete(&mut connection, topic)).await;
+            let Some(Ok(())) = deleted else { break };
+            remaining = rest;
         }
     }
+    if let Some(first) = remaining.first() {
+        warn_once(&format!(
+            "{} of this run may remain, starting with {first}, because the cluster did not respond \
+             to DeleteTopics; list the cluster's topics and delete what remains",
+            counted(remaining.len() as f64, "topic")
+        ));
+    }
+    remaining.is_empty()
 }
 
 /// Deletes the topics and groups that a run created, unless they are to be kept.
 pub(crate) async fn clean_up(args: &Args, target: &Target, created: &[String], run: u64) {
-    delete_topics(args, target, created).await;
-    if args.keep_topic || target.is_temporary() || args.consumer_count() == 0 {
-        return;
+    let is_responding = delete_topics(args, target, created).await;
+    if is_responding && !args.keep_topic && !target.is_temporary() && args.consumer_count() > 0 {
+        delete_groups(args, target, run).await;
     }
-    let Ok(mut cluster) = Cluster::open(target.servers(), &args.client()).await else { return };
-    let parts = args.consumer_split().parts;
+}
+
+/// Deletes a run's groups until a request times out. The cluster expires those that remain.
+async fn delete_groups(args: &Args, target: &Target, run: u64) -> Option<()> {
+    let opened = within(CLEAN_UP_TIMEOUT, Cluster::open(target.servers(), &args.client())).await;
+    let (mut cluster, parts) = (opened?.ok()?, args.consumer_split().parts);
     for index in 0..args.groups as usize * parts {
         let group = group_id(args, run, index / parts, index % parts);
-        if let Ok(address) = cluster.coordinator_of(&group).await {
+        if let Ok(address) = within(CLEAN_UP_TIMEOUT, cluster.coordinator_of(&group)).await? {
             let request = DeleteGroupsRequest { groups_names: vec![group] };
-            let _ = cluster.request_at::<_, DeleteGroupsResponse>(&address, &request).await;
+            let deleting = cluster.request_at::<_, DeleteGroupsResponse>(&address, &request);
+            let _ = within(CLEAN_UP_TIMEOUT, deleting).await?;
         }
     }
+    Some(())
 }
 
 #[cfg(test)]

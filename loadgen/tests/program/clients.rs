@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
+const DELETE_TOPICS: i16 = 20;
 
 fn start(settings: &str) -> Broker {
     let flags = "--weir.tail.shared none --group.initial.rebalance.delay.ms 0";
@@ -305,6 +306,29 @@ fn compression_does_not_lengthen_the_queue_of_a_producer_at_full_speed() {
         number(&json, "/throughput/acknowledged_per_s") * number(&json, "/measured_s");
     // The buffer holds 100 records, and two batches can exceed it.
     assert!(number(&json, "/throughput/sent_records") - acknowledged < 150.0, "{text}");
+}
+
+#[test]
+#[ignore = "uses real time: cargo xtask check"]
+fn run_deletes_its_topics_on_a_slow_cluster_and_warns_if_the_deletion_hangs() {
+    static DELETED: AtomicU64 = AtomicU64::new(0);
+    let _machine = MACHINE.read();
+    let line = "--topics 10 --partitions 1 --consumers 0 --rate 100 --warmup 0s --duration 300ms";
+    let slow = proxied(Duration::ZERO, |key, _| {
+        if key == DELETE_TOPICS {
+            DELETED.fetch_add(1, Relaxed);
+            std::thread::sleep(Duration::from_millis(400));
+        }
+    });
+    let (_, text, _) = run(&slow, line);
+    assert!(DELETED.load(Relaxed) == 10 && !text.contains("may remain"), "{DELETED:?}: {text}");
+    let hung = proxied(Duration::ZERO, |key, _| {
+        if key == DELETE_TOPICS {
+            std::thread::park();
+        }
+    });
+    let (_, text, json) = run(&hung, line);
+    assert!(text.contains("10 topics of this run may remain") && json.is_object(), "{text}");
 }
 
 #[test]
