@@ -311,11 +311,11 @@ settings! {
     "log.message.timestamp.before.max.ms" = "9223372036854775807", OfTopics("MS"),
     "The broker rejects records with a timestamp more than this far behind its clock. A topic can \
      override it with message.timestamp.before.max.ms.";
-    "weir.record.validation" = "uncompressed", OfTopics("BATCHES"),
-    "Which batches the broker validates record by record. The value uncompressed also covers \
-     batches that are decompressed anyway, for compacted topics or recompression. The value all \
-     decompresses every batch, which costs CPU. A topic can override it with \
-     weir.record.validation.";
+    "weir.record.validation" = "all", OfTopics("BATCHES"),
+    "Which batches the broker validates record by record. The value uncompressed trusts the \
+     header of a compressed batch, unless the topic is compacted or recompresses it. That saves \
+     CPU, but a faulty producer can then block consumers or hide records from lookups by time. \
+     A topic can override it with weir.record.validation.";
 
     ["Storage and durability"]
     "weir.durability" = "acks", OfTopics("LEVEL"),

@@ -277,10 +277,10 @@ topic_settings! {
         Kind::Word(&["acks", "memory", "os", "disk"]),
         "Where a write must be before it is acknowledged: memory, os (written) or disk (fsynced); \
          acks means os for acks=0 and 1, and disk for acks=all";
-    "weir.record.validation", Some("weir.record.validation"), "uncompressed",
+    "weir.record.validation", Some("weir.record.validation"), "all",
         Kind::Word(&["uncompressed", "all"]),
-        "Which batches the broker validates record by record: only those that are uncompressed or \
-         must be decompressed anyway, or all";
+        "Which batches the broker validates record by record: all, as in Kafka, or only those that \
+         are uncompressed or must be decompressed anyway";
     THROUGH_BUCKET, None, "false", Kind::Flag,
         "Whether followers in other racks fetch the topic's records through the object store, which \
          saves traffic between zones and adds latency";

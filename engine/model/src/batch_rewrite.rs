@@ -5,6 +5,9 @@ use crate::limits::{BATCH_HEADER_BYTES, DECOMPRESSED_BYTES_MAX};
 use crate::record_batch::{CRC_COVERS_FROM, RecordBatch, TIMESTAMP_TYPE_BIT};
 use crate::{BatchError, Compression, crc32c};
 
+/// A request may expand by this factor, and by `DECOMPRESSED_BYTES_MAX` in addition.
+const ORDINARY_EXPANSION: usize = 100;
+
 /// The changes to apply to a batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BatchChanges {
@@ -32,14 +35,15 @@ impl BatchChanges {
 pub struct BatchRewriter {
     plain: Vec<u8>,
     out: Vec<u8>,
-    /// The number of bytes decompressed since `begin_request`.
-    decompressed_bytes: usize,
+    /// The bytes that were decompressed since `begin_request`, without those that are within
+    /// `ORDINARY_EXPANSION` of their batch's size.
+    excess_bytes: usize,
 }
 
 impl BatchRewriter {
     /// Resets the decompression budget for a new request.
     pub fn begin_request(&mut self) {
-        self.decompressed_bytes = 0;
+        self.excess_bytes = 0;
     }
 
     /// The size of the retained buffers in bytes.
@@ -59,13 +63,14 @@ impl BatchRewriter {
         yield_now: &mut impl AsyncFnMut(),
     ) -> Result<&[u8], BatchError> {
         self.plain.clear();
-        if self.decompressed_bytes > DECOMPRESSED_BYTES_MAX {
+        if self.excess_bytes > DECOMPRESSED_BYTES_MAX {
             return Err(BatchError::Unpacked);
         }
         let codec = batch.compression().ok_or(BatchError::Codec)?;
         codec.decompress_yielding(batch.body(), &mut self.plain, yield_now).await?;
-        self.decompressed_bytes += self.plain.len();
-        if self.decompressed_bytes > DECOMPRESSED_BYTES_MAX {
+        let ordinary = batch.body().len() * ORDINARY_EXPANSION;
+        self.excess_bytes += self.plain.len().saturating_sub(ordinary);
+        if self.excess_bytes > DECOMPRESSED_BYTES_MAX {
             Err(BatchError::Unpacked)
         } else {
             Ok(&self.plain)

@@ -1,4 +1,13 @@
 //! The four compression codecs of Kafka's record batches, in the framing that its clients use.
+//!
+//! Creating a codec's context costs more than a small batch does, so each thread keeps one of each
+//! kind. A call takes the context and puts it back at its end. A call that starts while another one
+//! has yielded therefore creates its own, and a failed or cancelled call leaves none behind.
+
+mod gzip;
+mod lz4;
+mod snappy;
+mod zstandard;
 
 use crate::limits::DECOMPRESSED_BYTES_MAX;
 use crate::rest::at_once;
@@ -28,10 +37,6 @@ pub enum CompressionError {
     /// The output would exceed `limits::DECOMPRESSED_BYTES_MAX`.
     TooLarge,
 }
-
-const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-const XERIAL_HEADER_BYTES: usize = 16;
-const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 
 impl Compression {
     /// All codecs, in the order of their numbers.
@@ -67,37 +72,12 @@ impl Compression {
         out: &mut Vec<u8>,
         yield_now: &mut impl AsyncFnMut(),
     ) {
-        const INFALLIBLE: &str = "writing to memory does not fail";
         match self {
             Self::None => out.extend_from_slice(input),
-            Self::Gzip => {
-                let mut encoder = flate2::write::GzEncoder::new(out, flate2::Compression::new(6));
-                write_yielding(&mut encoder, input, yield_now).await;
-                encoder.finish().expect(INFALLIBLE);
-            }
-            Self::Snappy => {
-                out.extend_from_slice(&XERIAL_MAGIC);
-                out.extend_from_slice(&[0, 0, 0, 1, 0, 0, 0, 1]);
-                let mut encoder = snap::raw::Encoder::new();
-                for block in input.chunks(XERIAL_BLOCK_BYTES) {
-                    let start = out.len();
-                    out.resize(start + 4 + snap::raw::max_compress_len(block.len()), 0);
-                    let bytes = encoder.compress(block, &mut out[start + 4..]).expect(INFALLIBLE);
-                    out[start..start + 4].copy_from_slice(&(bytes as u32).to_be_bytes());
-                    out.truncate(start + 4 + bytes);
-                    yield_now().await;
-                }
-            }
-            Self::Lz4 => {
-                let mut encoder = lz4_flex::frame::FrameEncoder::new(out);
-                write_yielding(&mut encoder, input, yield_now).await;
-                encoder.finish().expect(INFALLIBLE);
-            }
-            Self::Zstd => {
-                let mut encoder = zstd::stream::write::Encoder::new(out, 3).expect(INFALLIBLE);
-                write_yielding(&mut encoder, input, yield_now).await;
-                encoder.finish().expect(INFALLIBLE);
-            }
+            Self::Gzip => gzip::compress(input, out, yield_now).await,
+            Self::Snappy => snappy::compress(input, out, yield_now).await,
+            Self::Lz4 => lz4::compress(input, out, yield_now).await,
+            Self::Zstd => zstandard::compress(input, out, yield_now).await,
         }
     }
 
@@ -125,25 +105,17 @@ impl Compression {
                 out.extend_from_slice(input);
                 Ok(())
             }
-            Self::Gzip => {
-                read_yielding(flate2::read::MultiGzDecoder::new(input), out, yield_now).await
-            }
-            Self::Snappy => decompress_snappy(input, out, yield_now).await,
-            Self::Lz4 => {
-                read_yielding(lz4_flex::frame::FrameDecoder::new(input), out, yield_now).await
-            }
-            Self::Zstd => {
-                let mut decoder = zstd::stream::read::Decoder::with_buffer(input)
-                    .map_err(|_| CompressionError::Malformed)?;
-                decoder
-                    .window_log_max(ZSTD_WINDOW_LOG_MAX)
-                    .map_err(|_| CompressionError::Malformed)?;
-                read_yielding(decoder, out, yield_now).await
-            }
+            Self::Gzip => gzip::decompress(input, out, yield_now).await,
+            Self::Snappy => snappy::decompress(input, out, yield_now).await,
+            Self::Lz4 => lz4::decompress(input, out, yield_now).await,
+            Self::Zstd => zstandard::decompress(input, out, yield_now).await,
         }
     }
 }
 
+const INFALLIBLE: &str = "writing to memory does not fail";
+/// A thread does not keep a context whose buffers have grown beyond this size.
+const KEPT_BYTES_MAX: usize = 8 << 20;
 /// The input size that is compressed between yields. Gzip takes half a millisecond for it.
 const COMPRESS_CHUNK_BYTES: usize = 16 * 1024;
 /// The output size that is decompressed between yields.
@@ -151,20 +123,18 @@ const DECOMPRESS_CHUNK_BYTES: usize = 128 * 1024;
 
 async fn write_yielding(out: &mut impl Write, input: &[u8], yield_now: &mut impl AsyncFnMut()) {
     for part in input.chunks(COMPRESS_CHUNK_BYTES) {
-        out.write_all(part).expect("writing to memory does not fail");
+        out.write_all(part).expect(INFALLIBLE);
         yield_now().await;
     }
 }
 
-/// Accepts windows of up to 128 MiB, as Kafka does. Levels 20 to 22 use windows above 8 MiB.
-const ZSTD_WINDOW_LOG_MAX: u32 = 27;
-
+/// Reads to the end. The output began at the position `before` of `out`.
 async fn read_yielding(
     mut reader: impl Read,
+    before: usize,
     out: &mut Vec<u8>,
     yield_now: &mut impl AsyncFnMut(),
 ) -> Result<(), CompressionError> {
-    let before = out.len();
     loop {
         let part = (&mut reader).take(DECOMPRESS_CHUNK_BYTES as u64).read_to_end(out);
         let bytes = part.map_err(|_| CompressionError::Malformed)?;
@@ -176,115 +146,6 @@ async fn read_yielding(
         }
         yield_now().await;
     }
-}
-
-/// Accepts both xerial frames, which Java and kafka-python write, and the single raw block that
-/// some clients write.
-async fn decompress_snappy(
-    input: &[u8],
-    out: &mut Vec<u8>,
-    yield_now: &mut impl AsyncFnMut(),
-) -> Result<(), CompressionError> {
-    let before = out.len();
-    let Some(mut left) = input.strip_prefix(&XERIAL_MAGIC) else {
-        return decompress_snappy_block(input, before, out, yield_now).await;
-    };
-    left = left.get(XERIAL_HEADER_BYTES - 8..).ok_or(CompressionError::Malformed)?;
-    while let Some((length, tail)) = left.split_first_chunk::<4>() {
-        let bytes = u32::from_be_bytes(*length) as usize;
-        let block = tail.get(..bytes).ok_or(CompressionError::Malformed)?;
-        decompress_snappy_block(block, before, out, yield_now).await?;
-        yield_now().await;
-        left = &tail[bytes..];
-    }
-    if left.is_empty() { Ok(()) } else { Err(CompressionError::Malformed) }
-}
-
-async fn decompress_snappy_block(
-    block: &[u8],
-    before: usize,
-    out: &mut Vec<u8>,
-    yield_now: &mut impl AsyncFnMut(),
-) -> Result<(), CompressionError> {
-    let bytes = snap::raw::decompress_len(block).map_err(|_| CompressionError::Malformed)?;
-    let start = out.len();
-    if start - before + bytes > DECOMPRESSED_BYTES_MAX {
-        return Err(CompressionError::TooLarge);
-    }
-    // A snappy block expands less than 64-fold, because a 3-byte copy tag yields at most 64 bytes.
-    // Reject a larger declared size before allocating for it.
-    if bytes > block.len().saturating_mul(64) {
-        return Err(CompressionError::Malformed);
-    }
-    if bytes > SNAPPY_AT_ONCE_BYTES {
-        out.reserve(bytes);
-        return decompress_large_snappy_block(block, bytes, out, yield_now)
-            .await
-            .ok_or(CompressionError::Malformed);
-    }
-    out.resize(start + bytes, 0);
-    snap::raw::Decoder::new()
-        .decompress(block, &mut out[start..])
-        .map_err(|_| CompressionError::Malformed)?;
-    Ok(())
-}
-
-/// The largest decompressed size of a snappy block that the `snap` library handles. The library
-/// cannot yield within a block, so this module decompresses larger ones itself. No known client
-/// writes them by default.
-const SNAPPY_AT_ONCE_BYTES: usize = 1024 * 1024;
-
-/// Decompresses a raw block according to snappy's `format_description.txt`. The two low bits of
-/// each tag select a literal or a back-reference.
-async fn decompress_large_snappy_block(
-    block: &[u8],
-    bytes: usize,
-    out: &mut Vec<u8>,
-    yield_now: &mut impl AsyncFnMut(),
-) -> Option<()> {
-    let start = out.len();
-    // Skip the varint that holds the length.
-    let mut left = &block[block.iter().position(|byte| byte & 0x80 == 0)? + 1..];
-    let mut yield_at = start + DECOMPRESS_CHUNK_BYTES;
-    while let Some((&tag, tail)) = left.split_first() {
-        let number = |bytes: usize| -> Option<(usize, &[u8])> {
-            let (little, tail) = tail.split_at_checked(bytes)?;
-            let number = little.iter().rev().fold(0, |n, byte| n << 8 | usize::from(*byte));
-            Some((number, tail))
-        };
-        let high = usize::from(tag >> 2);
-        if tag & 3 == 0 {
-            let (length, tail) = if high < 60 { (high, tail) } else { number(high - 59)? };
-            let (literal, tail) = tail.split_at_checked(length + 1)?;
-            out.extend_from_slice(literal);
-            left = tail;
-        } else {
-            let (length, (back, tail)) = match tag & 3 {
-                1 => {
-                    let (low, tail) = number(1)?;
-                    (4 + (high & 7), (high >> 3 << 8 | low, tail))
-                }
-                2 => (high + 1, number(2)?),
-                _ => (high + 1, number(4)?),
-            };
-            let from = out.len().checked_sub(back).filter(|from| back > 0 && *from >= start)?;
-            if back >= length {
-                out.extend_from_within(from..from + length);
-            } else {
-                // The source overlaps the output, so append byte by byte.
-                (from..from + length).for_each(|at| out.push(out[at]));
-            }
-            left = tail;
-        }
-        if out.len() - start > bytes {
-            return None;
-        }
-        if out.len() >= yield_at {
-            yield_at = out.len() + DECOMPRESS_CHUNK_BYTES;
-            yield_now().await;
-        }
-    }
-    (out.len() - start == bytes).then_some(())
 }
 
 #[cfg(test)]
@@ -316,7 +177,7 @@ mod tests {
             codec.compress(&text, &mut packed);
             at_once(codec.compress_yielding(&text, &mut sliced, &mut async || backoffs += 1));
             assert_eq!(packed, sliced, "{}", codec.name());
-            assert!(backoffs >= text.len() / XERIAL_BLOCK_BYTES, "{}: {backoffs}", codec.name());
+            assert!(backoffs >= text.len() / snappy::XERIAL_BLOCK_BYTES, "{}: {backoffs}", codec.name());
             backoffs = 0;
             let mut rest = async || backoffs += 1;
             at_once(codec.decompress_yielding(&packed, &mut out, &mut rest)).unwrap();
@@ -339,7 +200,7 @@ mod tests {
         for round in 0..40 {
             // Runs, repeats at near and far distances, noise.
             let mut text: Vec<u8> = Vec::new();
-            while text.len() <= SNAPPY_AT_ONCE_BYTES {
+            while text.len() <= snappy::AT_ONCE_BYTES {
                 let length = 1 + random() % 90_000;
                 match (random() % 3, text.len()) {
                     (0, have) if have > 0 => {
@@ -391,6 +252,40 @@ mod tests {
             codec.compress(&[7; 5000], &mut packed);
             let cut = &packed[..packed.len() / 2];
             assert!(codec.decompress(cut, &mut Vec::new()).is_err(), "{}", codec.name());
+        }
+    }
+
+    #[test]
+    fn a_reused_context_gives_the_output_of_a_new_one() {
+        let text: Vec<u8> = (0..60_000u32).flat_map(|i| (i / 7).to_le_bytes()).collect();
+        for codec in Compression::ALL {
+            let pack = |input: &[u8]| {
+                let mut packed = Vec::new();
+                codec.compress(input, &mut packed);
+                packed
+            };
+            for input in [&text[..], b"", &text[..90], &text[5..70_000], b""] {
+                let packed = pack(input);
+                let of_new = std::thread::scope(|scope| scope.spawn(|| pack(input)).join());
+                assert!(packed == of_new.unwrap(), "{}", codec.name());
+                // A failure in the middle of a stream does not affect the next call.
+                let _ = codec.decompress(&packed[..packed.len() / 2], &mut Vec::new());
+                let mut out = Vec::new();
+                codec.decompress(&packed, &mut out).unwrap();
+                assert!(out == input, "{}", codec.name());
+            }
+        }
+    }
+
+    #[test]
+    fn a_stream_that_lacks_its_last_bytes_is_malformed() {
+        for codec in &Compression::ALL[1..] {
+            let mut packed = Vec::new();
+            codec.compress(&[7; 5000], &mut packed);
+            for missing in 1..=8 {
+                let result = codec.decompress(&packed[..packed.len() - missing], &mut Vec::new());
+                assert_eq!(result, Err(CompressionError::Malformed), "{}", codec.name());
+            }
         }
     }
 

@@ -78,9 +78,9 @@ fn validate<'a>(
     Ok(batch)
 }
 
-/// Validates the records and timestamps, and returns the changes that the batch needs. A compressed
-/// batch is checked against its header only if it must be recompressed or the topic requires
-/// decompression.
+/// Validates the records and timestamps, and returns the changes that the batch needs. With
+/// `weir.record.validation=uncompressed`, the header of a compressed batch is trusted unless the
+/// batch must be decompressed anyway.
 async fn check_records(
     topic: &TopicImage,
     index: i32,
@@ -93,8 +93,8 @@ async fn check_records(
     let append_time = rules.uses_log_append_time.then(clock::unix_ms);
     let mut changes = BatchChanges { codec, append_time, ..BatchChanges::default() };
     let is_compressed = batch.compression() != Some(Compression::None);
-    let (first, last) = if is_compressed && !rules.decompresses && codec.is_none() {
-        (batch.base_timestamp(), batch.max_timestamp())
+    let (first, last, body) = if is_compressed && !rules.decompresses && codec.is_none() {
+        (batch.base_timestamp(), batch.max_timestamp(), None)
     } else {
         changes.is_decompressed = is_compressed;
         let body = match is_compressed {
@@ -116,7 +116,7 @@ async fn check_records(
             let refused = ProduceResult::refused(ErrorCode::InvalidRecord, why);
             return Err(ProduceResult { bad_records: Some(bad.into()), ..refused });
         }
-        (found.min_timestamp, found.max_timestamp)
+        (found.min_timestamp, found.max_timestamp, Some(body))
     };
     if rules.uses_log_append_time {
         return Ok(changes);
@@ -132,10 +132,10 @@ async fn check_records(
     let why =
         Some("The record's timestamp is further from the broker's clock than the topic allows.");
     let mut refusal = ProduceResult::refused(ErrorCode::InvalidTimestamp, why);
-    if !is_compressed {
+    if let Some(body) = body {
         let base = batch.base_timestamp();
         let far = |record: Record<'_>| is_far(base.saturating_add(record.timestamp_delta));
-        refusal.bad_records = Some(records_that(batch.body(), batch, far, yield_now).await.into());
+        refusal.bad_records = Some(records_that(body, batch, far, yield_now).await.into());
     }
     Err(refusal)
 }

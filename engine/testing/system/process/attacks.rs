@@ -340,9 +340,9 @@ fn decompressed_size_is_limited_per_produce_request() {
     let results = client.read_produce_response().unwrap();
     let mut codes: BTreeMap<i16, usize> = BTreeMap::new();
     results.iter().for_each(|(_, error, _)| *codes.entry(*error).or_default() += 1);
-    // The broker decompresses at most 64 MiB per request, which is slightly less than four of these
+    // A request may expand by 64 MiB beyond the ordinary, which is slightly more than four of these
     // batches.
-    assert_eq!(codes, BTreeMap::from([(0, 3), (10, 97)]));
+    assert_eq!(codes, BTreeMap::from([(0, 4), (10, 96)]));
     let grown = resident(&broker) - before;
     assert!(grown < 200 * MB, "{} MB", grown / MB);
     assert_responsive(&broker);

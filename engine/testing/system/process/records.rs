@@ -11,6 +11,7 @@ use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 
+const TRUSTING: &str = "--weir.record.validation=uncompressed";
 const DAY_MS: i64 = 86_400_000;
 
 fn now() -> i64 {
@@ -97,7 +98,7 @@ fn malformed_records_are_rejected() {
     let broker = start_broker(&[]);
     let mut client = broker.client();
     create(&mut client, "plain", &[]);
-    create(&mut client, "all", &[("weir.record.validation", "all")]);
+    create(&mut client, "trusting", &[("weir.record.validation", "uncompressed")]);
     create(&mut client, "gzip", &[("compression.type", "gzip")]);
     create(&mut client, "compacted", &[("cleanup.policy", "compact")]);
     let now = now();
@@ -119,16 +120,12 @@ fn malformed_records_are_rejected() {
     ];
     for (what, body, count) in &bodies {
         let bytes = raw_batch(body, *count, now, now, 0);
-        for topic in ["plain", "all", "gzip", "compacted"] {
+        for topic in ["plain", "trusting", "gzip", "compacted"] {
             assert_eq!(client.produce(topic, -1, &bytes), Some((87, -1)), "{topic}: {what}");
         }
         for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
             let bytes = raw_batch(&compressed(codec, body), *count, now, now, codec as u16);
-            for topic in ["all", "compacted", "gzip"] {
-                if topic == "gzip" && codec == Compression::Gzip {
-                    // A batch that already has the topic's codec is not decompressed.
-                    continue;
-                }
+            for topic in ["plain", "compacted", "gzip"] {
                 let result = client.produce(topic, -1, &bytes);
                 assert_eq!(result, Some((87, -1)), "{topic}, {codec:?}: {what}");
             }
@@ -138,14 +135,14 @@ fn malformed_records_are_rejected() {
     let not_packed: [(&[u8], u16); 2] = [(b"not gzip", 1), (&truncated[..truncated.len() - 3], 4)];
     for (body, attributes) in not_packed {
         let bytes = raw_batch(body, 1, now, now, attributes);
-        for topic in ["all", "compacted"] {
+        for topic in ["plain", "compacted"] {
             assert_eq!(client.produce(topic, -1, &bytes), Some((87, -1)), "{topic}");
         }
     }
     // Every topic rejects a record count that no decompressed batch could hold.
     let many = raw_batch(&compressed(Compression::Gzip, &good), i32::MAX, now, now, 1);
-    assert_eq!(client.produce("plain", -1, &many), Some((87, -1)));
-    for topic in ["plain", "all", "gzip", "compacted"] {
+    assert_eq!(client.produce("trusting", -1, &many), Some((87, -1)));
+    for topic in ["plain", "trusting", "gzip", "compacted"] {
         let bytes = raw_batch(&two, 2, now, now, 0);
         assert_eq!(client.produce(topic, -1, &bytes), Some((0, 0)), "{topic}: nothing was stored");
     }
@@ -197,11 +194,26 @@ fn size_limits_are_checked_again_after_recompression() {
     assert_eq!(client.produce("u", -1, &small), Some((0, 0)));
 }
 
-/// A malformed compressed batch is stored if the broker does not decompress it on produce. Later
-/// readers must get past it.
+/// Sarama leaves the maximum timestamp of its batches unset.
+#[test]
+fn compressed_batches_are_found_by_the_timestamps_of_their_records() {
+    let broker = start_broker(&[]);
+    let mut client = broker.client();
+    let now = now();
+    for codec in &Compression::ALL[1..] {
+        create(&mut client, codec.name(), &[]);
+        let body = compressed(*codec, &rec(0, 0, None, b"a"));
+        let bytes = raw_batch(&body, 1, now, -1, *codec as u16);
+        assert_eq!(client.produce(codec.name(), -1, &bytes), Some((0, 0)));
+        assert_eq!(by_time(&mut client, codec.name(), now - 1), (0, 0, now));
+    }
+}
+
+/// A malformed compressed batch is stored if the broker trusts its header. Later readers must get
+/// past it.
 #[test]
 fn unreadable_batch_does_not_hide_later_batches_and_repair_empties_it() {
-    let mut broker = start_broker(&["--log.retention.check.interval.ms", "200"]);
+    let mut broker = start_broker(&["--log.retention.check.interval.ms", "200", TRUSTING]);
     let mut client = broker.client();
     let settings = [("segment.bytes", "1024"), ("segment.ms", "500")];
     create(&mut client, "t", &settings);
@@ -252,7 +264,7 @@ fn unreadable_batch_does_not_hide_later_batches_and_repair_empties_it() {
 
 #[test]
 fn repair_does_not_shorten_segment_that_continues_in_tail_cache() {
-    let mut broker = start_broker(&["--weir.tail.shared", "/dev/shm"]);
+    let mut broker = start_broker(&["--weir.tail.shared", "/dev/shm", TRUSTING]);
     let mut client = broker.client();
     create(&mut client, "t", &[]);
     let now = now();
