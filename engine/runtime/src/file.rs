@@ -33,17 +33,22 @@ pub struct File {
 /// device with 16 KiB sectors. Such a file opens, but every transfer would fail with EINVAL. An
 /// alignment of 0 means that the kernel would buffer the transfers, as on ext4 with `data=journal`.
 fn fall_back_if_unaligned(fd: RawFd) -> bool {
+    if direct_alignment_of(fd).is_none_or(|alignment| (1..=BLOCK_BYTES).contains(&alignment)) {
+        return false;
+    }
+    // SAFETY: the descriptor is open, and both calls take only numbers.
+    unsafe { libc::fcntl(fd, libc::F_SETFL, libc::fcntl(fd, libc::F_GETFL) & !libc::O_DIRECT) == 0 }
+}
+
+/// The alignment that direct I/O needs, if the file system reports one.
+fn direct_alignment_of(fd: RawFd) -> Option<usize> {
     // SAFETY: plain C structure; all zeroes is valid, and is what an older kernel leaves.
     let mut stat: libc::statx = unsafe { std::mem::zeroed() };
     let (path, flags) = (c"".as_ptr(), libc::AT_EMPTY_PATH);
     // SAFETY: the descriptor is open, the path is terminated, and `stat` is a valid place.
     unsafe { libc::statx(fd, path, flags, libc::STATX_DIOALIGN, &raw mut stat) };
     let alignment = stat.stx_dio_offset_align.max(stat.stx_dio_mem_align) as usize;
-    if stat.stx_mask & libc::STATX_DIOALIGN == 0 || (1..=BLOCK_BYTES).contains(&alignment) {
-        return false;
-    }
-    // SAFETY: the descriptor is open, and both calls take only numbers.
-    unsafe { libc::fcntl(fd, libc::F_SETFL, libc::fcntl(fd, libc::F_GETFL) & !libc::O_DIRECT) == 0 }
+    (stat.stx_mask & libc::STATX_DIOALIGN != 0).then_some(alignment)
 }
 
 /// Whether the file is on ext4 or XFS, where a write with RWF_DSYNC is known to be durable.
@@ -78,6 +83,19 @@ impl File {
         !self.simulated
             && file_system_of(self.fd)
                 .is_some_and(|stat| matches!(stat.f_type, libc::BTRFS_SUPER_MAGIC))
+    }
+
+    /// Whether a write is known to detach the cached pages of its range instead of changing them.
+    ///
+    /// Accepting O_DIRECT does not prove that: a tmpfs has only those pages, and btrfs and ZFS may
+    /// buffer a direct write. An overlay reports the alignment of the file system below it.
+    pub(crate) fn detaches_written_pages(&self) -> bool {
+        let detaches = |stat: libc::statfs| match stat.f_type {
+            libc::EXT4_SUPER_MAGIC | libc::XFS_SUPER_MAGIC => true,
+            libc::OVERLAYFS_SUPER_MAGIC => direct_alignment_of(self.fd).is_some(),
+            _ => false,
+        };
+        self.direct && (self.simulated || file_system_of(self.fd).is_some_and(detaches))
     }
 
     fn submit(&self, op: Op) -> Submitted {

@@ -46,9 +46,9 @@ impl Revocation {
 pub struct CachedFile {
     file: Arc<File>,
     loan: RefCell<Weak<Loan>>,
-    /// Whether writes to the file bypass the page cache. Otherwise a truncation changes pages that
-    /// a socket may reference, so the file lends no ranges.
-    has_direct_writes: bool,
+    /// Whether no write changes a cached page. Otherwise a truncation changes pages that a socket
+    /// may reference, so the file lends no ranges.
+    has_stable_pages: bool,
 }
 
 /// Keeps a file open for all of its ranges, which therefore need only one permit.
@@ -92,9 +92,18 @@ impl CachedFile {
     /// As open(2).
     pub fn open(path: &Path, others_are_direct: bool) -> io::Result<Self> {
         let direct = OpenOptions { direct: true, ..OpenOptions::default() };
-        let has_direct_writes = others_are_direct && File::open(path, direct)?.is_direct();
+        let has_stable_pages =
+            others_are_direct && File::open(path, direct)?.detaches_written_pages();
+        Ok(Self { has_stable_pages, ..Self::open_immutable(path)? })
+    }
+
+    /// Opens a file that is never written or truncated, so that it lends ranges on any file system.
+    ///
+    /// # Errors
+    /// As open(2).
+    pub fn open_immutable(path: &Path) -> io::Result<Self> {
         let file = Arc::new(File::open(path, OpenOptions::default())?);
-        Ok(Self { file, loan: RefCell::default(), has_direct_writes })
+        Ok(Self { file, loan: RefCell::default(), has_stable_pages: true })
     }
 
     /// The file, for reads into memory.
@@ -117,7 +126,7 @@ impl CachedFile {
         revocation: &Revocation,
         permit: impl FnOnce() -> Option<Arc<()>>,
     ) -> Option<FileRange> {
-        if !self.has_direct_writes || revocation.is_revoked() {
+        if !self.has_stable_pages || revocation.is_revoked() {
             return None;
         }
         let new_loan = || Some(Arc::new(Loan { file: Arc::clone(&self.file), _permit: permit()? }));

@@ -188,7 +188,7 @@ fn a_socket_that_moved_to_another_event_loop_stops_waking_the_first_and_can_move
 fn file_range(dir: &fs::TemporaryDir, verifies: bool) -> (Vec<u8>, FileRange) {
     let bytes = Vec::from_iter(0..251u8).repeat(96_000);
     std::fs::write(dir.path().join("file"), &bytes).unwrap();
-    let file = CachedFile::open(&dir.path().join("file"), true).unwrap();
+    let file = CachedFile::open_immutable(&dir.path().join("file")).unwrap();
     let expected = std::sync::Arc::new(bytes[100..23_999_000].to_vec());
     let copy = expected.to_vec();
     let new_check: NewCheck = std::sync::Arc::new(move || {

@@ -258,7 +258,11 @@ fn unread_responses_hold_a_bounded_number_of_files() {
 
 /// Runs a test with a log on the real file system of the build directory.
 fn with_real_log(direct: bool, test: impl AsyncFnOnce(&Log)) {
-    let dir = fs::TemporaryDir::new(Path::new(env!("CARGO_TARGET_TMPDIR")), "zero-copy").unwrap();
+    with_log_under(env!("CARGO_TARGET_TMPDIR"), direct, test);
+}
+
+fn with_log_under(parent: &str, direct: bool, test: impl AsyncFnOnce(&Log)) {
+    let dir = fs::TemporaryDir::new(Path::new(parent), "zero-copy").unwrap();
     let body = async { test(&*reopened_log(dir.path(), direct).await).await };
     Runtime::new(Io::Epoll).unwrap().block_on(body).unwrap();
 }
@@ -267,8 +271,9 @@ fn with_real_log(direct: bool, test: impl AsyncFnOnce(&Log)) {
 #[ignore = "needs a build directory on a disk: cargo xtask check"]
 fn a_truncation_does_not_change_the_pages_that_a_socket_references() {
     let stat = ["-f", "-c", "%T", env!("CARGO_TARGET_TMPDIR")];
-    if testkit::Command::new("stat").args(stat).output().unwrap().stdout == b"tmpfs\n" {
-        testkit::unavailable("the build directory is on a tmpfs, which truncates pages in place");
+    let kind = testkit::Command::new("stat").args(stat).output().unwrap().stdout;
+    if !matches!(kind.trim_ascii(), b"ext2/ext3" | b"xfs" | b"overlayfs") {
+        testkit::unavailable("fetches copy on the file system of the build directory");
     }
     with_real_log(true, async |log| {
         let range = range_at(log, 0).await;
@@ -279,17 +284,23 @@ fn a_truncation_does_not_change_the_pages_that_a_socket_references() {
     });
 }
 
+async fn assert_fetches_copy(log: &Log) {
+    for _ in 0..2 {
+        let (bounds, mut out) = (bounds(log.log_end()), Vec::new());
+        let read = log.read_for_fetch(Offset(0), bounds, Delivery::ZeroCopy, &mut out).await;
+        assert!(read.unwrap().files.is_empty() && valid_batches(&out[0]).len() == 16);
+    }
+}
+
 #[test]
 fn without_direct_io_every_fetch_copies_its_records() {
-    with_real_log(false, async |log| {
-        for _ in 0..2 {
-            let mut out = Vec::new();
-            let read = log
-                .read_for_fetch(Offset(0), bounds(log.log_end()), Delivery::ZeroCopy, &mut out)
-                .await;
-            assert!(read.unwrap().files.is_empty() && valid_batches(&out[0]).len() == 16);
-        }
-    });
+    with_real_log(false, assert_fetches_copy);
+}
+
+/// A tmpfs accepts O_DIRECT, but a truncation zeroes the pages that a socket references.
+#[test]
+fn on_a_tmpfs_every_fetch_copies_its_records() {
+    with_log_under("/dev/shm", true, assert_fetches_copy);
 }
 
 #[test]
