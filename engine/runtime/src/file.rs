@@ -18,6 +18,9 @@ use std::sync::Arc;
 /// The permissions of created files.
 const MODE: u32 = 0o640;
 
+/// The inode flag with which btrfs overwrites a file in place (`chattr +C`).
+const FS_NOCOW_FL: libc::c_int = 0x0080_0000;
+
 pub(crate) const BLOCK_BYTES: usize = 4096;
 
 /// An open file that belongs to this thread. Dropping it closes the file without an fsync.
@@ -83,6 +86,32 @@ impl File {
         !self.simulated
             && file_system_of(self.fd)
                 .is_some_and(|stat| matches!(stat.f_type, libc::BTRFS_SUPER_MAGIC))
+    }
+
+    /// The inode's flags, if the file is on btrfs and an overwrite takes new blocks.
+    fn copy_on_write_flags(&self) -> Option<libc::c_int> {
+        let mut flags: libc::c_int = 0;
+        // SAFETY: a file on btrfs has an open descriptor, and the call writes one `int`.
+        let is_known = self.is_on_btrfs()
+            && unsafe { libc::ioctl(self.fd, libc::FS_IOC_GETFLAGS, &raw mut flags) } == 0;
+        (is_known && flags & FS_NOCOW_FL == 0).then_some(flags)
+    }
+
+    /// Whether overwrites need free space, which `disable_copy_on_write` would prevent.
+    #[must_use]
+    pub fn is_copy_on_write(&self) -> bool {
+        self.copy_on_write_flags().is_some()
+    }
+
+    /// Makes btrfs overwrite an empty file's future blocks in place, so that this works on a full
+    /// disk. btrfs then keeps no checksums of them. It has no effect on any other file.
+    pub fn disable_copy_on_write(&self) {
+        let Some(flags) = self.copy_on_write_flags().map(|flags| flags | FS_NOCOW_FL) else {
+            return;
+        };
+        // SAFETY: the descriptor is open, and the call reads one `int`. After a refusal, overwrites
+        // merely need space.
+        unsafe { libc::ioctl(self.fd, libc::FS_IOC_SETFLAGS, &raw const flags) };
     }
 
     /// Whether a write is known to detach the cached pages of its range instead of changing them.

@@ -203,8 +203,22 @@ pub fn is_unreadable(error: &io::Error) -> bool {
 /// # Errors
 /// As write(2), fsync(2) and rename(2).
 pub async fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace_with(path, bytes, |_| ()).await
+}
+
+/// Like `replace`, for a file that `overwrite` must be able to change on a full disk.
+///
+/// # Errors
+/// As `replace`.
+pub async fn replace_for_overwrites(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace_with(path, bytes, File::disable_copy_on_write).await
+}
+
+async fn replace_with(path: &Path, bytes: &[u8], prepare: fn(&File)) -> io::Result<()> {
     let temporary = path.with_added_extension("tmp");
-    write_whole(&temporary, bytes).await?.sync(false).await?;
+    let file = File::create_empty(&temporary).await?;
+    prepare(&file);
+    write_into(file, bytes).await?.sync(false).await?;
     rename_async(&temporary, path).await?;
     sync_dir(path.parent().unwrap_or(Path::new("."))).await
 }
@@ -222,7 +236,7 @@ pub async fn replace_before_sync(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Durably overwrites a small file in place, or creates it. The file's blocks are reused, so this
-/// works on a full disk once the file exists.
+/// works on a full disk once `replace_for_overwrites` has created the file.
 ///
 /// A power cut may leave a mix of old and new bytes, so the caller must keep two checksummed
 /// copies. A new file is durable only after an fsync of its directory.
@@ -320,7 +334,10 @@ pub async fn patch(path: &Path, bytes: &[u8], ranges: &[std::ops::Range<usize>])
 
 /// Creates or truncates a file and writes `bytes` to it, without an fsync.
 async fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<File> {
-    let file = File::create_empty(path).await?;
+    write_into(File::create_empty(path).await?, bytes).await
+}
+
+async fn write_into(file: File, bytes: &[u8]) -> io::Result<File> {
     let mut writer = ChunkWriter::with_capacity(bytes.len().max(1));
     writer.append(bytes);
     if !bytes.is_empty() {

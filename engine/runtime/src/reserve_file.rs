@@ -37,6 +37,27 @@ async fn allocate(file: &File, from: u64, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
+/// Grows a file towards `bytes` by all the space that is free.
+///
+/// btrfs frees the old blocks of an overwrite only after the loan for it has ended, and does not
+/// report them as free. Without this, other writers would get them, and each loan would be a loss.
+async fn reclaim(file: &File, bytes: u64) -> io::Result<bool> {
+    const BLOCK: u64 = BLOCK_BYTES as u64;
+    let (mut step, step_max) = (BLOCK, whole_blocks_in(bytes / BTRFS_EXTENTS).max(BLOCK));
+    loop {
+        let len = file.len()?;
+        if len >= bytes {
+            return Ok(true);
+        }
+        step = match file.allocate(len, step.min(bytes - len)).await {
+            Ok(()) => (2 * step).min(step_max),
+            Err(error) if !fs::is_full(&error) => return Err(error),
+            Err(_) if step == BLOCK => return Ok(false),
+            Err(_) => BLOCK,
+        };
+    }
+}
+
 impl ReserveFile {
     /// Refers to the file in `dir` that reserves disk space. The file need not exist yet.
     #[must_use]
@@ -64,13 +85,14 @@ impl ReserveFile {
         file.len().map(|len| (file, len))
     }
 
-    /// Grows the file to `bytes` if twice the missing space is free. Returns whether it has that
-    /// size.
+    /// Grows the file to `bytes` if twice the missing space is free, or on btrfs by as much as is
+    /// free. Returns whether it has that size.
     ///
     /// # Errors
     /// As open(2) and fallocate(2).
     pub async fn fill(&self, bytes: u64) -> io::Result<bool> {
         let len = match self.open() {
+            Ok((file, _)) if file.is_on_btrfs() => return reclaim(&file, bytes).await,
             Ok((_, len)) => len,
             Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
             Err(error) => return Err(error),

@@ -461,19 +461,21 @@ impl DataDir {
         assert!(superblock.versions.journal <= JOURNAL_VERSION, "a newer journal is refused");
         let file = path.join(format!("superblock.{}", superblock.generation % 2));
         let bytes = superblock.encode();
-        let found = File::open(&file, OpenOptions::default()).and_then(|file| file.len());
+        let found = File::open(&file, OpenOptions::default());
         // Overwrite an existing superblock file in place, because startup must not need free space.
         // The other superblock file covers a torn write.
-        let is_there = found.is_ok_and(|len| len >= bytes.len() as u64);
+        let is_there = found.is_ok_and(|found| {
+            found.len().is_ok_and(|len| len >= bytes.len() as u64) && !found.is_copy_on_write()
+        });
         let write = async || {
             let written = if is_there {
                 fs::overwrite(&file, &bytes).await
             } else {
-                fs::replace(&file, &bytes).await
+                fs::replace_for_overwrites(&file, &bytes).await
             };
             written.map_err(|error| StorageError::of(&file, "replace", &error))
         };
-        // Copy-on-write file systems need space even for an overwrite.
+        // An overwrite needs space on ZFS, and after a snapshot of the file system.
         with_reserve(&Reserve::of(path), write).await
     }
 

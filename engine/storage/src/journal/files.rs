@@ -4,6 +4,7 @@ use crate::StorageError;
 use crate::journal::known::{FILE_BYTES_MIN, JOURNAL_FILES, journal_path};
 use model::limits::DISK_BLOCK_BYTES;
 use runtime::file::{File, OpenOptions};
+use runtime::fs;
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -99,6 +100,13 @@ impl JournalFiles {
         journal_path(&self.data_dir, self.shard, sequence)
     }
 
+    /// Whether to empty a file so that copy-on-write can be disabled. Other writers may take the
+    /// space that this frees, so plenty must be free.
+    fn is_convertible(&self, file: &File, wanted: u64) -> bool {
+        let has_room = |(_, free): (i64, i64)| free.max(0) as u64 >= 2 * wanted;
+        file.is_copy_on_write() && fs::space(&self.data_dir).is_ok_and(has_room)
+    }
+
     async fn open_sized(
         &self,
         sequence: u64,
@@ -114,12 +122,16 @@ impl JournalFiles {
         let options = OpenOptions { create: true, write: true, direct: self.direct };
         let file = Rc::new(File::open(&path, options).map_err(failed("open"))?);
         let mut len = file.len().map_err(failed("stat"))?;
-        if may_shrink && len > wanted {
+        if may_shrink && (len > wanted || self.is_convertible(&file, wanted)) {
             // Old frames record the old length. If any stayed in a shorter file, recovery would
             // report acknowledged records as lost, so the file is emptied durably first.
             len = 0;
             file.truncate(len).await.map_err(failed("truncate"))?;
             file.sync(false).await.map_err(failed("fsync"))?;
+        }
+        if len == 0 {
+            // Otherwise each start on a full btrfs volume would take space from the reserve.
+            file.disable_copy_on_write();
         }
         if len < wanted {
             self.needs_sync.set(self.needs_sync.get() || may_shrink);

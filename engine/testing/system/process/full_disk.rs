@@ -83,6 +83,33 @@ fn reserve_lends_a_part_of_its_space_again_and_again_on_btrfs() {
 }
 
 #[test]
+#[ignore = "needs root and mkfs.btrfs: cargo xtask check"]
+fn restarts_on_full_btrfs_keep_the_reserve_for_deletions() {
+    let (disk, _image) = Mounted::image("mkfs.btrfs", &["-q", "-f"], 256 << 20);
+    let (disk, data) = (disk.0.path(), disk.0.path().join("data"));
+    let start = || serve(&data, &["--weir.shards=1"]).start();
+    let reserve_bytes = || data.join("reserve").metadata().unwrap().len();
+    let mut broker = start();
+    let mut client = broker.client();
+    for topic in ["a", "b", "c", "d"] {
+        client.create(topic, 1);
+        assert_eq!(client.produce(topic, -1, &batch(1, 3_000)), Some((0, 0)));
+    }
+    let mut sizes = vec![reserve_bytes()];
+    for _ in 0..4 {
+        fill(disk);
+        broker.terminate().unwrap();
+        fill(disk);
+        broker = start();
+        sizes.push(reserve_bytes());
+    }
+    // The first restart writes the journaled records to their segments.
+    assert!(sizes[1] > sizes[0] / 8 * 7 && sizes[4] + 16_384 >= sizes[2], "{sizes:?}");
+    fill(disk);
+    text(&broker.address, "topic delete a", "");
+}
+
+#[test]
 fn many_small_partitions_take_little_more_space_than_their_records() {
     let (dir, partitions) = (temporary(), 200);
     // With a journal, many of these partitions would have no segment yet.
