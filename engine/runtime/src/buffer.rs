@@ -408,6 +408,11 @@ impl ChunkWriter {
         DiskRange { chunk: Arc::clone(&self.chunk), start: range.start, len: range.len() }
     }
 
+    /// Zeroes the space above `filled`, which may have bytes of the chunk's earlier uses.
+    pub fn zero_rest(&mut self) {
+        drop(self.disk_range(0..self.capacity()));
+    }
+
     /// The address and length of the unwritten space that the kernel may fill, at most `len_max`
     /// bytes.
     pub(crate) fn spare(&mut self, len_max: usize) -> (*mut u8, usize) {
@@ -510,6 +515,8 @@ pub struct ChunkPool {
     chunks_max: usize,
     chunks_allocated: usize,
     retired: VecDeque<Arc<Chunk>>,
+    /// The retired chunks that are not reused before `zero_stale` has zeroed them.
+    stale: Vec<Arc<Chunk>>,
     /// Whether chunks are parts of huge-page extents rather than separate allocations.
     uses_extents: bool,
     /// The extent from which the next chunk is taken, and the position in it.
@@ -554,6 +561,7 @@ impl ChunkPool {
             chunks_max,
             chunks_allocated: ready,
             retired,
+            stale: Vec::new(),
             extent: None,
             uses_extents,
             lasting,
@@ -649,6 +657,20 @@ impl ChunkPool {
         }
     }
 
+    /// Withholds all retired chunks until `zero_stale` has zeroed them.
+    pub fn mark_retired_stale(&mut self) {
+        self.stale.extend(self.retired.drain(..));
+    }
+
+    /// Zeroes the withheld chunks that have no readers left, and makes them available again.
+    pub fn zero_stale(&mut self) {
+        for chunk in self.stale.extract_if(.., |chunk| Arc::get_mut(chunk).is_some()) {
+            let mut writer = ChunkWriter::from_chunk(chunk);
+            writer.zero_rest();
+            self.retired.push_back(writer.chunk);
+        }
+    }
+
     /// Removes a shared-memory chunk from the pool permanently, so that the next broker process can
     /// still recover the bytes that were published in it.
     pub fn preserve(&mut self, writer: &ChunkWriter) {
@@ -670,7 +692,8 @@ impl ChunkPool {
     /// The total size of the retired chunks that still have readers.
     #[must_use]
     pub fn pinned_bytes(&self) -> usize {
-        self.retired.iter().filter(|chunk| Arc::strong_count(chunk) > 1).count() * self.chunk_bytes
+        let retired = self.retired.iter().chain(&self.stale);
+        retired.filter(|chunk| Arc::strong_count(chunk) > 1).count() * self.chunk_bytes
     }
 
     /// The total size of the chunks that the pool has allocated and not released.

@@ -172,13 +172,16 @@ impl OrphanedMemory {
         }
     }
 
-    /// Discards a chunk by resetting its published length to 0.
+    /// Discards a chunk by resetting its published length to 0, and then frees its memory.
     ///
     /// # Errors
-    /// As write(2).
+    /// As write(2) and fallocate(2).
     pub fn forget(&self, chunk: &RecoveredChunk) -> io::Result<()> {
         match &self.source {
-            MemorySource::File { file, .. } => lasting::forget_in(file, chunk.unit),
+            MemorySource::File { file, units } => {
+                lasting::forget_in(file, chunk.unit)?;
+                lasting::release_units(file, *units, chunk.unit, Some(chunk.unit + chunk.units()))
+            }
             MemorySource::Simulated(memory) => {
                 memory.forget(chunk.unit);
                 Ok(())

@@ -495,9 +495,9 @@ async fn release_previous_tail_cache(shard: &Rc<Shard>, recovery: &Recovery) {
         let refused = |shard: Rc<Shard>| async move { shard.logs.refusals() };
         needed.extend(shard.call(to, refused).await.into_iter().map(|refusal| refusal.id));
     }
-    let is_offline = |id| match recovery.places.get(&id) {
+    let is_offline = |id: model::TopicPartition| match recovery.places.get(&id) {
         Some(Place::In(number)) => shard.node.dirs[*number].health.is_offline(),
-        _ => true,
+        _ => !recovery.deleted.contains(&id.topic_id),
     };
     let forgotten = recovery.left.forget_all_but(|id| needed.contains(&id) || is_offline(id));
     if let Err(error) = forgotten {

@@ -34,9 +34,11 @@ impl Shard {
         self.node.cache_budget.set_limit(claimable * counted);
     }
 
-    /// Releases some of the journal space and memory that this shard holds beyond its part.
+    /// Releases some of the journal space and memory that this shard holds beyond its part, and
+    /// erases the records of removed partitions from both.
     pub(crate) fn release_excess(&self) {
         self.logs.shrink_journals();
+        self.logs.erase_removed();
         self.size_tail_cache();
         self.cache.trim();
         self.node.fetch_memory.want_slabs(self.cache.pinned_excess_bytes(), runtime::clock::now());

@@ -60,6 +60,8 @@ pub struct Recovery {
     pub committed: Vec<HighWatermarks>,
     /// The directories that get new partitions last, because they may be bare mount points.
     pub avoided: Vec<usize>,
+    /// The topics that the catalog listed as deleted.
+    pub deleted: Vec<TopicId>,
 }
 
 /// The result of reading the log directories at startup.
@@ -76,6 +78,8 @@ pub struct Found {
     pub warnings: Vec<String>,
     /// Whether every usable directory holds the current catalog.
     is_stored: bool,
+    /// The topics that the catalog listed as deleted.
+    deleted: Vec<TopicId>,
 }
 
 impl Found {
@@ -88,7 +92,10 @@ impl Found {
             dirs.push((dir, reserve));
             replays.push(replay);
         }
-        (dirs, Recovery { replays, places: self.places, ..Recovery::default() })
+        (
+            dirs,
+            Recovery { replays, places: self.places, deleted: self.deleted, ..Recovery::default() },
+        )
     }
 
     /// Creates the store through which all later catalog changes go.
@@ -164,8 +171,9 @@ pub async fn find_within(
              the topic from the older catalog was renamed. topic={old} new_name={new}"
         ));
     }
-    let (none, places) = (Catalog::default(), BTreeMap::new());
-    let mut found = Found { dirs, failed, catalog: none, places, warnings, is_stored: true };
+    let (none, places, deleted) = (Catalog::default(), BTreeMap::new(), catalog.deleted.clone());
+    let mut found =
+        Found { dirs, failed, catalog: none, places, warnings, is_stored: true, deleted };
     is_behind |= found.place_partitions(&mut catalog, &listed).await;
     let ids: Vec<_> = found.dirs.iter().map(|found| found.dir.superblock().directory_id).collect();
     let missing = warning_of_missing(&catalog, &ids);
@@ -383,7 +391,10 @@ fn has_all_directories(catalog: &Catalog, dirs: &[FoundDir]) -> bool {
 }
 
 /// Removes a leftover partition of a deleted topic. Returns the log message.
-async fn remove_deleted(data_dir: &Path, id: TopicPartition) -> String {
+async fn remove_deleted(dirs: &[FoundDir], data_dir: &Path, id: TopicPartition) -> String {
+    for found in dirs {
+        found.replay.removals.add().await;
+    }
     match remove_partition(data_dir, id).await {
         Ok(()) => format!(
             "Removed a partition of a deleted topic. dir={} partition_id={id}",
@@ -454,7 +465,7 @@ impl Found {
             for &id in partitions {
                 let is_empty = || self.dirs[number].dir.is_empty(id).unwrap_or(false);
                 if catalog.deleted.binary_search(&id.topic_id).is_ok() {
-                    self.warnings.push(remove_deleted(&path, id).await);
+                    self.warnings.push(remove_deleted(&self.dirs, &path, id).await);
                     continue;
                 }
                 let topic = topics.get_mut(&id.topic_id);

@@ -8,6 +8,7 @@
 use crate::directory::catalog::Catalog;
 use crate::directory::data_dir::DataDir;
 use crate::directory::data_dirs::{Place, Recovery, retry_transient};
+use crate::directory::erasure::Removals;
 use crate::directory::log_dir::{Health, LogDir, remove_partition, sweep_deleted};
 use crate::directory::moves;
 use crate::directory::reserve::{Reserve, Use, with_reserve, with_reserve_for};
@@ -135,6 +136,7 @@ pub struct StepOutcome {
 pub struct LogManager {
     shard: usize,
     homes: Vec<Rc<LogDir>>,
+    pub(super) removals: Vec<Arc<Removals>>,
     /// The number of this shard's partitions in each directory.
     partition_counts: RefCell<Vec<usize>>,
     refused: RefCell<BTreeMap<TopicPartition, Refused>>,
@@ -184,6 +186,7 @@ impl LogManager {
             let (shard, direct) = (config.shard, config.direct_io);
             let journal =
                 (file_bytes > 0).then(|| Journal::new(&dir.path, shard, file_bytes, direct, start));
+            journal.iter().for_each(|journal| journal.follow(&replay.removals));
             let (health, reserve) = (Arc::clone(&dir.health), Arc::clone(&dir.reserve));
             let home = LogDir::with_reserve(&dir.path, direct, cache, journal, health, reserve);
             home.set_id(dir.id);
@@ -199,6 +202,7 @@ impl LogManager {
             shard: config.shard,
             partition_counts: RefCell::new(vec![0; homes.len()]),
             homes,
+            removals: replays.iter().map(|replay| Arc::clone(&replay.removals)).collect(),
             refused: RefCell::default(),
             pending: RefCell::default(),
             opening: Cell::new(None),
@@ -469,7 +473,7 @@ impl LogManager {
             match result {
                 Ok((log, recovered)) => opened.push(Opened { id, log, recovered }),
                 // Its topic was deleted meanwhile. The next start removes its files.
-                Err(_) if is_deleted => self.homes[number].forget(id),
+                Err(_) if is_deleted => self.forget_removed(id).await,
                 Err(error) => self.refuse(id, settings, home, notes, error),
             }
         }
@@ -601,6 +605,7 @@ impl LogManager {
     pub async fn remove(&self, log: &Rc<Log>) -> Result<(), StorageError> {
         log.forget();
         log.until_unused().await;
+        self.count_removal().await;
         self.decrement_count(self.dir_index_of(log));
         remove_partition(log.home().path(), log.id()).await?;
         if log.has_failed() { self.remove_move_leftovers(&[log.id()]) } else { Ok(()) }
@@ -754,8 +759,8 @@ impl LogManager {
                 // The partition may be created here again, and must then be empty.
                 drop(left.forget(id));
             }
+            self.forget_removed(id).await;
             for home in &self.homes {
-                home.forget(id);
                 if !home.health().is_offline()
                     && let Err(error) = remove_partition(home.path(), id).await
                 {
@@ -873,13 +878,6 @@ impl LogDir {
     fn carry(&self, id: TopicPartition, notes: &PartitionNotes) {
         if let Some(journal) = self.journal() {
             journal.carry(id, notes.carried(id));
-        }
-    }
-
-    /// Drops a deleted partition from the journal.
-    fn forget(&self, id: TopicPartition) {
-        if let Some(journal) = self.journal() {
-            journal.forget(id);
         }
     }
 }

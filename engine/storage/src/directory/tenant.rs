@@ -43,6 +43,8 @@ pub(crate) trait Tenant {
     fn evict_oldest_slab(&self) -> Option<ChunkWriter>;
     /// Whether the log holds slabs, which may become evictable later.
     fn caches_slabs(&self) -> bool;
+    /// Zeroes the unfilled part of the log's slabs.
+    fn zero_unused_memory(&self);
     /// Whether the log has bytes that survive a crash only through the journal or the shared-memory
     /// tail cache, because they are not yet written to its segment.
     fn is_behind(&self) -> bool;

@@ -22,6 +22,9 @@ pub(crate) struct JournalFiles {
     /// For each journal file, the byte position up to which it has been written before, and so
     /// needs no zeroing.
     pub(crate) zeroed: [Cell<u64>; JOURNAL_FILES as usize],
+    /// For each file, a block boundary after which it has only zeroes. Remains of old frames can lie
+    /// beyond `zeroed`.
+    pub(crate) used: [Cell<u64>; JOURNAL_FILES as usize],
     /// A file was resized, and its new length is not durable yet.
     needs_sync: Cell<bool>,
 }
@@ -42,6 +45,7 @@ impl JournalFiles {
             lengths: Default::default(),
             direct,
             zeroed: written.map(Cell::new),
+            used: [u64::MAX; JOURNAL_FILES as usize].map(Cell::new),
             needs_sync: Cell::new(false),
         };
         files.set_wanted_bytes(file_bytes);
@@ -96,6 +100,13 @@ impl JournalFiles {
         Ok((file, zeroed, bytes))
     }
 
+    /// Opens a file for writing, without changing its size.
+    pub(crate) fn open_as_it_is(&self, sequence: u64) -> Result<File, StorageError> {
+        let path = self.path(sequence);
+        let options = OpenOptions { create: true, write: true, direct: self.direct };
+        File::open(&path, options).map_err(|error| StorageError::of(&path, "open", &error))
+    }
+
     fn path(&self, sequence: u64) -> PathBuf {
         journal_path(&self.data_dir, self.shard, sequence)
     }
@@ -119,8 +130,7 @@ impl JournalFiles {
             move |error| StorageError::of(path, what, &error)
         };
         let zeroed = &self.zeroed[(sequence % JOURNAL_FILES) as usize];
-        let options = OpenOptions { create: true, write: true, direct: self.direct };
-        let file = Rc::new(File::open(&path, options).map_err(failed("open"))?);
+        let file = Rc::new(self.open_as_it_is(sequence)?);
         let mut len = file.len().map_err(failed("stat"))?;
         if may_shrink && (len > wanted || self.is_convertible(&file, wanted)) {
             // Old frames record the old length. If any stayed in a shorter file, recovery would
@@ -129,6 +139,8 @@ impl JournalFiles {
             file.truncate(len).await.map_err(failed("truncate"))?;
             file.sync(false).await.map_err(failed("fsync"))?;
         }
+        let used = &self.used[(sequence % JOURNAL_FILES) as usize];
+        used.set(used.get().min(len.next_multiple_of(DISK_BLOCK_BYTES as u64)));
         if len == 0 {
             // Otherwise each start on a full btrfs volume would take space from the reserve.
             file.disable_copy_on_write();

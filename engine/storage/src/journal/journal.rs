@@ -8,6 +8,7 @@
 use crate::StorageError;
 use crate::directory::tenant::Tenant;
 use crate::journal::checkpoint::{Checkpoint, RETRY_DELAY};
+use crate::journal::erasure::Erasure;
 use crate::journal::files::JournalFiles;
 use crate::journal::frame::{
     ENTRY_BYTES, Entry, EntryKind, FRAME_BYTES_MAX, LogPosition, frame_bytes,
@@ -67,6 +68,7 @@ pub struct Journal {
     pub(super) files: JournalFiles,
     pub(crate) policy: Rc<PolicyLink>,
     pub(super) checkpoint: Checkpoint,
+    pub(super) erasure: Erasure,
     /// The submitters that wait for the outcome of their entries.
     pub(super) waiters: Answers<Journaled>,
     pub(super) state: RefCell<JournalState>,
@@ -107,7 +109,7 @@ pub(super) struct JournalState {
     /// Set once all logs with appends in the previous journal file have fsynced their segments,
     /// until the `PreviousDone` entry that marks that file as obsolete is written.
     pub(super) previous_cleaned: bool,
-    /// Set when a journal file is larger than its configured size, so that the journal switches to
+    /// Set when a journal file must shrink or be erased, so that the journal switches to
     /// the next file without waiting for the current one to fill.
     pub(super) is_rotation_due: bool,
     pub(super) pool: ChunkPool,
@@ -180,6 +182,7 @@ impl Journal {
             files: JournalFiles::new(data_dir, shard, file_bytes, direct, start.written),
             policy: Rc::default(),
             checkpoint: Checkpoint::default(),
+            erasure: Erasure::new(),
             waiters: Answers::default(),
             state: RefCell::new(JournalState {
                 start,
@@ -566,10 +569,12 @@ impl Journal {
         self.checkpoint.end();
         self.work.notify();
         self.work.until(|| (!self.is_running.get()).then_some(())).await;
+        drop(self.erasure.pause().await);
     }
 
     /// Stops accepting entries, and writes a new journal file with a snapshot of all partitions'
-    /// state, which the next broker start reads. Every log must be closed.
+    /// state, which the next broker start reads. It erases the records of removed partitions. Every
+    /// log must be closed.
     ///
     /// # Errors
     /// An I/O error.
@@ -581,6 +586,11 @@ impl Journal {
         if !self.state.borrow().is_started {
             return Ok(());
         }
+        if self.erase_at_close().await? { Ok(()) } else { self.begin_last_file().await }
+    }
+
+    /// Switches to a file that has only a snapshot, and marks the older files as obsolete.
+    pub(super) async fn begin_last_file(&self) -> Result<(), StorageError> {
         let left = self.state.borrow().current.as_ref().map(Current::duplicate);
         self.begin_file(0).await?;
         self.mark_continued(left).await?;

@@ -5,6 +5,7 @@
 //! Never: the meaning of the bytes.
 
 mod checkpoint;
+mod erasure;
 mod files;
 pub mod frame;
 mod group;

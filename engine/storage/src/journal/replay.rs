@@ -7,6 +7,7 @@
 
 use crate::StorageError;
 use crate::directory::doubts::Doubt;
+use crate::directory::erasure::{self, Removals};
 use crate::directory::quarantine::{self, Quarantined};
 use crate::journal::frame::EntryKind;
 use crate::journal::known::{
@@ -50,6 +51,8 @@ pub struct Replay {
     pub was_closed: bool,
     /// The number of appends in the files that were replayed.
     pub appends: usize,
+    /// The removed partitions whose records the journals must erase.
+    pub(crate) removals: Arc<Removals>,
     /// The files and the partitions of each journal.
     journals: Arc<Vec<(Vec<FoundFile>, BTreeSet<TopicPartition>)>>,
     bytes_max: usize,
@@ -166,14 +169,13 @@ pub async fn replay_within(
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
         Err(error) => return Err(StorageError::of(&dir, "list", &error)),
     };
-    let mut replay = Replay::default();
+    let removals = Removals::new(&dir, names.iter().any(|name| name == erasure::MARKER));
+    let mut replay = Replay { removals: Arc::new(removals), ..Replay::default() };
     let shard_of = |name: &String| -> Option<usize> {
         let (shard, file) = name.split_once('.')?;
         file.parse().is_ok_and(|file: u64| file < JOURNAL_FILES).then(|| shard.parse().ok())?
     };
-    let mut shards: Vec<usize> = names.iter().filter_map(shard_of).collect();
-    shards.sort_unstable();
-    shards.dedup();
+    let shards: BTreeSet<usize> = names.iter().filter_map(shard_of).collect();
     let mut found = BTreeMap::new();
     for &shard in &shards {
         found.insert(shard, read_files(&dir, &names, shard, known, &mut replay).await?);

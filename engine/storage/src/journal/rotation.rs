@@ -32,11 +32,16 @@ impl Journal {
             bytes > self.files.wanted_bytes() && bytes > self.next_file_bytes(file, 0)
         };
         if (0..JOURNAL_FILES).any(is_too_large) {
-            let mut state = self.state.borrow_mut();
-            state.on_snapshot_shrunk();
-            state.is_rotation_due = true;
-            self.work.notify();
+            self.rotate_soon();
         }
+    }
+
+    /// Makes the writer task try once to switch to the next file, although the current one has room.
+    pub(super) fn rotate_soon(&self) {
+        let mut state = self.state.borrow_mut();
+        state.on_snapshot_shrunk();
+        state.is_rotation_due = true;
+        self.work.notify();
     }
 
     /// The size that a file gets when it is overwritten. It grows with the `active` logs, and stays
@@ -77,6 +82,9 @@ impl Journal {
     /// while `hold_snapshots` blocks the switch, during a backoff, or if the switch would gain no
     /// space.
     pub(super) async fn rotate(&self) -> Result<(), Journaled> {
+        // A switch that must fail does not wait for an erasure.
+        let is_busy = self.state.borrow().previous_busy;
+        let _next_file = if is_busy { None } else { Some(self.erasure.pause().await) };
         let (entries, pieces, users) = {
             let mut state = self.state.borrow_mut();
             let is_full_of_snapshot = state

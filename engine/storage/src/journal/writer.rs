@@ -58,7 +58,7 @@ impl Journal {
         }
     }
 
-    fn may_rotate(&self) -> bool {
+    pub(super) fn may_rotate(&self) -> bool {
         let state = self.state.borrow();
         state.is_started && !state.closing && state.failed.is_none() && !state.is_snapshot_pending
     }
@@ -269,6 +269,8 @@ impl Journal {
             let current = state.current.as_ref().expect("begun");
             let bytes = frame_bytes(state.entries.len(), data) as u64;
             assert!(current.position + bytes <= current.file_bytes, "a frame fits its file");
+            let used = &self.files.used[(current.sequence % JOURNAL_FILES) as usize];
+            used.set(used.get().max(current.position + bytes));
             (Rc::clone(&current.file), current.position, bytes)
         };
         assert!(position.is_multiple_of(DISK_BLOCK_BYTES as u64), "frames begin at blocks");
@@ -291,6 +293,7 @@ impl Journal {
         assert_eq!(current.position, position, "nothing else was written meanwhile");
         (current.previous, current.number) = (crc, current.number + 1);
         current.position += bytes;
+        self.erasure.on_frame(current.sequence, current.position);
         if data > 0 {
             self.checkpoint.on_filled(current.position as f64 / current.file_bytes as f64);
         }

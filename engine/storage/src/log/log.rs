@@ -761,6 +761,9 @@ impl Drop for Log {
         }
         if self.holds_slabs.get() {
             self.home().cache.on_holder(false);
+            if self.is_deleted() {
+                self.home().cache.on_deleted_holder();
+            }
         }
     }
 }
@@ -925,6 +928,13 @@ impl Tenant for Log {
 
     fn caches_slabs(&self) -> bool {
         self.caches_slabs()
+    }
+
+    fn zero_unused_memory(&self) {
+        let mut state = self.state.borrow_mut();
+        for slab in state.segments.iter_mut().flat_map(|segment| &mut segment.slabs) {
+            slab.original.iter_mut().chain([&mut slab.writer]).for_each(ChunkWriter::zero_rest);
+        }
     }
 
     fn is_behind(&self) -> bool {

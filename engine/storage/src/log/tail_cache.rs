@@ -1,6 +1,7 @@
 //! The slabs of all logs of a shard. They are allocated on demand, and the oldest written one is
 //! evicted first.
 
+use crate::directory::erasure::ErasureTimer;
 use crate::directory::tenant::Tenant;
 use crate::log::cache_budget::CacheBudget;
 use model::io_sizes::WRITE_BEHIND_BYTES;
@@ -60,6 +61,9 @@ pub struct TailCache {
     lasting: Option<Arc<TailMemory>>,
     /// Whether the shared-memory file still existed at the last check, and the time of that check.
     lasts: Cell<(bool, Nanos)>,
+    erasure: ErasureTimer,
+    /// The number of deleted logs that have returned slabs, which can be long after their removal.
+    deleted_holders: Cell<u64>,
 }
 
 impl TailCache {
@@ -204,6 +208,28 @@ impl TailCache {
         }
     }
 
+    /// Zeroes all shared memory that holds no cached records, if that is due after `removals`
+    /// removed partitions in total. Free slabs and the ends of reused ones keep their old records.
+    pub(crate) fn erase_if_due(&self, removals: u64) {
+        let Some(memory) = &self.lasting else { return };
+        let count = removals + self.deleted_holders.get();
+        if self.erasure.is_due(count) {
+            self.erasure.on_started(count);
+            let mut logs = Vec::from_iter(self.oldest.borrow().iter().filter_map(Weak::upgrade));
+            logs.sort_by_key(|log| Rc::as_ptr(log).addr());
+            logs.dedup_by_key(|log| Rc::as_ptr(log).addr());
+            logs.iter().for_each(|log| log.zero_unused_memory());
+            self.pools.borrow_mut().iter_mut().for_each(ChunkPool::mark_retired_stale);
+            memory.release_free();
+        }
+        self.pools.borrow_mut().iter_mut().for_each(ChunkPool::zero_stale);
+    }
+
+    /// Counts a deleted log that has returned its slabs.
+    pub(crate) fn on_deleted_holder(&self) {
+        self.deleted_holders.set(self.deleted_holders.get() + 1);
+    }
+
     /// Removes the shared-memory file, so that the next process finds nothing. All logs must be
     /// closed.
     pub fn end(&self) {
@@ -249,6 +275,8 @@ impl TailCache {
             holders: Cell::new(0),
             lasts: Cell::new((lasting.is_some(), Nanos::default())),
             lasting,
+            erasure: ErasureTimer::default(),
+            deleted_holders: Cell::new(0),
         })
     }
 

@@ -2,6 +2,7 @@
 
 mod data_dir;
 mod directories;
+mod erasure;
 mod handover;
 mod journal;
 mod loaders;

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::directory::data_dir::DataDir;
 use storage::directory::data_dirs::find_within;
+use storage::directory::erasure::ERASURE_DELAY;
 use storage::directory::log_manager::{
     LogManagerConfig, SharedDir, begin_journals, remove_stale_journals,
 };
@@ -573,6 +574,13 @@ impl Life {
                     self.check_log(opened.id, &opened.log, false).await;
                     node.logs.borrow_mut().insert(opened.id, opened.log);
                 }
+            }
+        }
+        if self.seed.is_multiple_of(2) {
+            // The journals erase the records of deleted topics, which the end may interrupt.
+            for pause in [ERASURE_DELAY].into_iter().chain([Duration::from_millis(3); 8]) {
+                node.managers.iter().for_each(LogManager::erase_removed);
+                timer::sleep(pause).await;
             }
         }
         if !random.one_in(3) {
