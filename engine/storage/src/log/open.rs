@@ -420,6 +420,11 @@ async fn fill_last_block(
     end: u32,
     last_block: &[u8],
 ) -> Result<(), StorageError> {
+    // With copy-on-write, btrfs commits the block and the length together, and the write would take
+    // space at each start.
+    if file.is_copy_on_write() {
+        return Ok(());
+    }
     let mut writer = ChunkWriter::with_capacity(DISK_BLOCK_BYTES);
     writer.append(last_block);
     writer.append(&vec![0; DISK_BLOCK_BYTES - last_block.len()]);
