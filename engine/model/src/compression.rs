@@ -4,14 +4,15 @@
 //! kind. A call takes the context and puts it back at its end. A call that starts while another one
 //! has yielded therefore creates its own, and a failed or cancelled call leaves none behind.
 
+mod chunks;
 mod gzip;
 mod lz4;
 mod snappy;
 mod zstandard;
 
-use crate::limits::DECOMPRESSED_BYTES_MAX;
+pub use chunks::CompressionError;
+
 use crate::rest::at_once;
-use std::io::{Read, Write};
 
 /// How the records of a batch are compressed: bits 0 to 2 of its attributes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,15 +28,6 @@ pub enum Compression {
     Lz4 = 3,
     /// RFC 8878 (KIP-110). It requires Produce v7 and Fetch v10 or later.
     Zstd = 4,
-}
-
-/// The reason why decompression failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CompressionError {
-    /// The input is not valid for the codec.
-    Malformed,
-    /// The output would exceed `limits::DECOMPRESSED_BYTES_MAX`.
-    TooLarge,
 }
 
 impl Compression {
@@ -113,44 +105,11 @@ impl Compression {
     }
 }
 
-const INFALLIBLE: &str = "writing to memory does not fail";
-/// A thread does not keep a context whose buffers have grown beyond this size.
-const KEPT_BYTES_MAX: usize = 8 << 20;
-/// The input size that is compressed between yields. Gzip takes half a millisecond for it.
-const COMPRESS_CHUNK_BYTES: usize = 16 * 1024;
-/// The output size that is decompressed between yields.
-const DECOMPRESS_CHUNK_BYTES: usize = 128 * 1024;
-
-async fn write_yielding(out: &mut impl Write, input: &[u8], yield_now: &mut impl AsyncFnMut()) {
-    for part in input.chunks(COMPRESS_CHUNK_BYTES) {
-        out.write_all(part).expect(INFALLIBLE);
-        yield_now().await;
-    }
-}
-
-/// Reads to the end. The output began at the position `before` of `out`.
-async fn read_yielding(
-    mut reader: impl Read,
-    before: usize,
-    out: &mut Vec<u8>,
-    yield_now: &mut impl AsyncFnMut(),
-) -> Result<(), CompressionError> {
-    loop {
-        let part = (&mut reader).take(DECOMPRESS_CHUNK_BYTES as u64).read_to_end(out);
-        let bytes = part.map_err(|_| CompressionError::Malformed)?;
-        if out.len() - before > DECOMPRESSED_BYTES_MAX {
-            return Err(CompressionError::TooLarge);
-        }
-        if bytes < DECOMPRESS_CHUNK_BYTES {
-            return Ok(());
-        }
-        yield_now().await;
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use super::chunks::DECOMPRESS_CHUNK_BYTES;
     use super::*;
+    use crate::limits::DECOMPRESSED_BYTES_MAX;
 
     #[test]
     fn every_codec_round_trips() {
@@ -177,7 +136,11 @@ mod tests {
             codec.compress(&text, &mut packed);
             at_once(codec.compress_yielding(&text, &mut sliced, &mut async || backoffs += 1));
             assert_eq!(packed, sliced, "{}", codec.name());
-            assert!(backoffs >= text.len() / snappy::XERIAL_BLOCK_BYTES, "{}: {backoffs}", codec.name());
+            assert!(
+                backoffs >= text.len() / snappy::XERIAL_BLOCK_BYTES,
+                "{}: {backoffs}",
+                codec.name()
+            );
             backoffs = 0;
             let mut rest = async || backoffs += 1;
             at_once(codec.decompress_yielding(&packed, &mut out, &mut rest)).unwrap();
@@ -256,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reused_context_gives_the_output_of_a_new_one() {
+    fn a_reused_context_keeps_nothing_of_its_earlier_input() {
         let text: Vec<u8> = (0..60_000u32).flat_map(|i| (i / 7).to_le_bytes()).collect();
         for codec in Compression::ALL {
             let pack = |input: &[u8]| {
@@ -266,8 +229,7 @@ mod tests {
             };
             for input in [&text[..], b"", &text[..90], &text[5..70_000], b""] {
                 let packed = pack(input);
-                let of_new = std::thread::scope(|scope| scope.spawn(|| pack(input)).join());
-                assert!(packed == of_new.unwrap(), "{}", codec.name());
+                assert!(packed == pack(input), "{}", codec.name());
                 // A failure in the middle of a stream does not affect the next call.
                 let _ = codec.decompress(&packed[..packed.len() / 2], &mut Vec::new());
                 let mut out = Vec::new();

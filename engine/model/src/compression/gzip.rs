@@ -1,6 +1,6 @@
 //! Gzip (RFC 1952).
 
-use super::{CompressionError, INFALLIBLE, KEPT_BYTES_MAX, read_yielding, write_yielding};
+use super::chunks::{CompressionError, INFALLIBLE, KEPT_BYTES_MAX, read_yielding, write_yielding};
 use flate2::bufread::GzDecoder;
 use flate2::write::DeflateEncoder;
 use std::cell::Cell;

@@ -4,7 +4,7 @@
 //! Java's consumer fails: those with linked blocks or without an end mark. This module therefore
 //! reads the frame itself, and passes the blocks to the library.
 
-use super::{CompressionError, INFALLIBLE, write_yielding};
+use super::chunks::{CompressionError, INFALLIBLE, write_yielding};
 use crate::limits::DECOMPRESSED_BYTES_MAX;
 use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
 use std::cell::Cell;

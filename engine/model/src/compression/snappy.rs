@@ -1,6 +1,6 @@
 //! Snappy blocks in the framing of Java's xerial library.
 
-use super::{CompressionError, DECOMPRESS_CHUNK_BYTES, INFALLIBLE};
+use super::chunks::{CompressionError, DECOMPRESS_CHUNK_BYTES, INFALLIBLE};
 use crate::limits::DECOMPRESSED_BYTES_MAX;
 use std::cell::Cell;
 

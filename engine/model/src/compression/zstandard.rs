@@ -1,6 +1,8 @@
 //! Zstandard (RFC 8878).
 
-use super::{COMPRESS_CHUNK_BYTES, CompressionError, INFALLIBLE, KEPT_BYTES_MAX, read_yielding};
+use super::chunks::{
+    COMPRESS_CHUNK_BYTES, CompressionError, INFALLIBLE, KEPT_BYTES_MAX, read_yielding,
+};
 use std::cell::Cell;
 use zstd::stream::read::Decoder;
 use zstd::zstd_safe::zstd_sys::ZSTD_EndDirective;

@@ -8,7 +8,7 @@
 use crate::StorageError;
 use crate::directory::tenant::Tenant;
 use crate::journal::checkpoint::{Checkpoint, RETRY_DELAY};
-use crate::journal::erasure::Erasure;
+use crate::journal::erasure_state::Erasure;
 use crate::journal::files::JournalFiles;
 use crate::journal::frame::{
     ENTRY_BYTES, Entry, EntryKind, FRAME_BYTES_MAX, LogPosition, frame_bytes,

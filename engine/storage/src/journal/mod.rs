@@ -6,6 +6,7 @@
 
 mod checkpoint;
 mod erasure;
+mod erasure_state;
 mod files;
 pub mod frame;
 mod group;
