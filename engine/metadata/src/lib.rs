@@ -11,6 +11,7 @@ pub mod broker_settings;
 pub mod changes;
 pub mod client_metrics;
 pub mod cluster;
+pub mod deletion_rules;
 mod duration;
 pub mod effective_config;
 pub mod features;
