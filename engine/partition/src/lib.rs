@@ -7,6 +7,7 @@
 
 mod aborted;
 mod acks;
+mod currency;
 mod follower;
 mod isr;
 pub mod leader;
@@ -14,6 +15,7 @@ mod producers;
 
 pub use aborted::Aborted;
 pub use acks::{AckPoint, AckRequirement, Acks, Durability, Replication};
+pub use currency::{Currency, has_gap};
 pub use follower::{BatchAction, Correction, FetchMode, Follower, GAP_MAX, Position, SkipAhead};
 pub use isr::{CHECKS_UNTIL_SLOW, Decision, InSyncReplicas, NotCounted, Placement, Proposal};
 pub use leader::{Advanced, FetchError, Leader, Level};
