@@ -480,7 +480,8 @@ pub async fn sweep_deleted(data_dir: &Path) {
         for file in fs::list(&dir).unwrap_or_default() {
             let _ = fs::remove_large_file(&dir.join(file)).await;
         }
-        let _ = fs::remove_dir(&dir);
+        // A staged copy has a further level of directories.
+        let _ = fs::remove_dir(&dir).or_else(|_| fs::remove_dir_all(&dir));
     }
 }
 

@@ -135,7 +135,7 @@ pub struct StepOutcome {
 /// The logs of one shard.
 pub struct LogManager {
     shard: usize,
-    homes: Vec<Rc<LogDir>>,
+    pub(super) homes: Vec<Rc<LogDir>>,
     pub(super) removals: Vec<Arc<Removals>>,
     /// The number of this shard's partitions in each directory.
     partition_counts: RefCell<Vec<usize>>,
@@ -388,7 +388,7 @@ impl LogManager {
         }
     }
 
-    async fn open_one(
+    pub(super) async fn open_one(
         &self,
         number: usize,
         id: TopicPartition,
@@ -409,7 +409,7 @@ impl LogManager {
         opened
     }
 
-    fn refuse(
+    pub(super) fn refuse(
         &self,
         id: TopicPartition,
         settings: LogSettings,
@@ -424,7 +424,7 @@ impl LogManager {
     }
 
     /// Makes the results of recovery durable. The opened logs must not be used before that.
-    async fn sync_opened(&self) {
+    pub(super) async fn sync_opened(&self) {
         for home in self.homes.iter().filter(|home| !home.health().is_offline()) {
             let sync = async || match home.sync_names().await {
                 Ok(()) => home.sync_recovered().await,

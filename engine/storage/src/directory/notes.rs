@@ -25,9 +25,18 @@ pub const CONFIGURED_MIN_ISR: &str = "configured-min-isr";
 /// The name of the file whose presence shows that the initial SCRAM users have been created, so
 /// that a restart does not create a deleted one again.
 pub const INITIAL_USERS_CREATED: &str = "initial-users-created";
+/// The logs that may have lost their ends. See `directory::losses`.
+pub const LOSSES: &str = "losses";
+/// The name of the file with which `weir promote` marks a shadow until its next start.
+pub const PROMOTED: &str = "promoted";
+/// The defaults of other brokers that keep more records than this broker's own.
+pub const PEER_DEFAULTS: &str = "peer-defaults";
 
 /// The names of these files.
-pub const ALL: [&str; 7] = [
+pub const ALL: [&str; 10] = [
+    LOSSES,
+    PROMOTED,
+    PEER_DEFAULTS,
     COPY_OF,
     MEMBER_OF,
     CLUSTER_ID,
@@ -84,6 +93,18 @@ pub async fn put(dirs: &[&Path], note: &str, text: &str) -> Result<(), StorageEr
             written.map_err(|error| StorageError::of(&path, "replace", &error))
         };
         with_reserve(&Reserve::of(dir), replace).await?;
+    }
+    Ok(())
+}
+
+/// Turns the directories of a shadow of the cluster `source` into those of a writable broker.
+///
+/// # Errors
+/// An I/O error. The call can be repeated.
+pub async fn promote(dirs: &[&Path], source: &str) -> Result<(), StorageError> {
+    put(dirs, PROMOTED, source).await?;
+    for dir in dirs {
+        remove(dir, COPY_OF).await?;
     }
     Ok(())
 }
