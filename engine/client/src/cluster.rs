@@ -134,6 +134,11 @@ impl Cluster {
         Ok(Self { preferred: Some(address.to_owned()), ..cluster })
     }
 
+    /// The addresses with which it was opened.
+    pub fn bootstrap_servers(&self) -> impl Iterator<Item = &str> {
+        self.servers.split(',').map(str::trim)
+    }
+
     /// The settings of its connections.
     #[must_use]
     pub fn settings(&self) -> &Settings {

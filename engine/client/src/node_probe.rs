@@ -49,6 +49,7 @@ pub async fn probe_node(
         Ok(response) => {
             (link.acl_principal, link.acl_host) = (response.acl_principal, response.acl_host);
             link.tls_failure = response.tls_failure;
+            link.names_no_controller = response.names_no_controller;
             if ![-1, link.to_id].contains(&response.node_id) {
                 link.error =
                     format!("broker {} responds at its advertised address", response.node_id);

@@ -86,6 +86,8 @@ pub struct DeadLetterTopics {
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub struct Config {
+    /// The path of the configuration file, if there is one.
+    pub file: Option<String>,
     pub data_dirs: Vec<PathBuf>,
     /// The entries of `data_dirs` that the static `cordoned.log.dirs` names.
     pub cordoned: Vec<PathBuf>,
@@ -271,6 +273,7 @@ impl Config {
         Ok(Self {
             default_shards_max: sources.default_shards_max.unwrap_or(usize::MAX),
             has_default_metrics_port: sources.has_default_metrics_port,
+            file: sources.file.clone(),
             ..config
         })
     }
@@ -307,6 +310,7 @@ impl Config {
         let controller = controller_listener.map(|one| values.controller(one, &data_dirs[0]));
         let controller = controller.transpose()?;
         let mut config = Self {
+            file: None,
             data_dirs,
             cordoned: Vec::new(),
             cluster_id: values.cluster_id()?,

@@ -21,6 +21,7 @@ mod placement;
 mod rebalance_event;
 mod records;
 mod relocation;
+mod rewind;
 mod share;
 mod step;
 mod streams;
@@ -44,8 +45,10 @@ pub use records::{OffsetCommitValue, StoredRecord, offset_record, read_record};
 pub use relocation::{
     CollectedNames, NameRecords, PlannedBatch, PlannedMove, StateTopic, TimedRecord, plan_move,
 };
+pub use rewind::MovedBack;
 pub use share::config::ShareGroupConfig;
 pub use share::records::ShareGroupRecord;
+pub use share::restored::{share_group_records, share_start_record};
 pub use share::state::{DeliveryBatch, SharePartitionKey, ShareState};
 pub use share::state_records::{ShareStateRecord, read as read_share_state_record};
 pub use share::states::{ShareStateUpdate, ShareStates};

@@ -44,6 +44,9 @@ impl GroupCoordinator {
                     Ok(Some(epoch)) if !self.held_since(names, epoch, id, index) => {
                         self.stale_epoch_error(names)
                     }
+                    Ok(_) if self.undoes_rewind(now, names, id.0, requested) => {
+                        ErrorCode::IllegalGeneration
+                    }
                     Ok(_) if metadata.len() > self.config.offset_metadata_bytes_max => {
                         ErrorCode::OffsetMetadataTooLarge
                     }
@@ -55,6 +58,7 @@ impl GroupCoordinator {
                             metadata: metadata.to_owned(),
                             commit_timestamp: now.unix_ms,
                             expire_timestamp: retention_ms.map(|ms| now.unix_ms.saturating_add(ms)),
+                            is_transactional: false,
                             topic_id: id.1,
                         };
                         let group = &request.group_id;
@@ -229,6 +233,14 @@ impl GroupCoordinator {
                 })
                 .collect(),
         }
+    }
+
+    /// The committed offsets of a group, by topic and partition.
+    pub fn offsets_of(
+        &self,
+        id: &str,
+    ) -> impl Iterator<Item = (&String, &std::collections::BTreeMap<i32, OffsetCommitValue>)> {
+        self.groups.get(id).into_iter().flat_map(|group| &group.offsets.by_topic)
     }
 
     /// Handles OffsetDelete, which deletes offsets only for topics that the group does not

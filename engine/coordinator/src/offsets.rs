@@ -7,6 +7,17 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
     pub(crate) by_topic: BTreeMap<String, BTreeMap<i32, OffsetCommitValue>>,
+    /// The lost records that the group had read, by topic and partition.
+    pub(crate) lost: BTreeMap<(String, i32), LostRecords>,
+}
+
+/// The records of a leader epoch beyond `end`, which a log has lost.
+#[derive(Debug)]
+pub(crate) struct LostRecords {
+    pub(crate) leader_epoch: model::LeaderEpoch,
+    pub(crate) end: i64,
+    /// The monotonic time at which this is forgotten, because some clients send a constant epoch.
+    pub(crate) until_ms: u64,
 }
 
 impl Offsets {

@@ -56,6 +56,7 @@ impl PendingOffsets {
         order: u64,
         value: OffsetCommitValue,
     ) {
+        let value = OffsetCommitValue { is_transactional: true, ..value };
         self.by_producer.entry(id).or_default().insert(key, (order, value));
     }
 

@@ -29,6 +29,7 @@ pub(crate) const SUBSCRIPTION_CHANGED: &str = "a member changed its subscription
 pub(crate) const LEADER_REJOINED: &str = "the group leader rejoined";
 pub(crate) const STATIC_MEMBER_REJOINED: &str = "a static member rejoined";
 pub(crate) const TOPICS_CHANGED: &str = "the subscribed topics or their partitions changed";
+pub(crate) const RECORDS_LOST: &str = "a subscribed partition may have lost its last records";
 pub(crate) const ACLS_CHANGED: &str = "the topics that a member may describe changed";
 pub(crate) const DOWNGRADED: &str = "the group returned to the classic protocol";
 pub(crate) const TOPOLOGY_CHANGED: &str = "a member changed the topology or its process";

@@ -29,6 +29,8 @@ pub struct OffsetCommitValue {
     pub commit_timestamp: i64,
     /// The expiration time, if the client requested its own retention (before KIP-211).
     pub expire_timestamp: Option<i64>,
+    /// Whether a transaction has committed it. The batch shows that, and not the record.
+    pub is_transactional: bool,
     /// The topic id, if known. It distinguishes a recreated topic from an earlier one with the same
     /// name.
     pub topic_id: Option<TopicId>,
@@ -215,6 +217,7 @@ fn read_offset(value: &[u8]) -> Result<OffsetCommitValue, WireError> {
         metadata: reader.string(version == FLEXIBLE_VERSION)?.unwrap_or_default().to_owned(),
         commit_timestamp: reader.i64()?,
         expire_timestamp: if version == 1 { stated(reader.i64()?) } else { None },
+        is_transactional: false,
         topic_id: None,
     };
     reader.tags(version == FLEXIBLE_VERSION, |tag, field| {
@@ -297,6 +300,7 @@ mod tests {
             metadata: "näh".to_owned(),
             commit_timestamp: 1_700_000_000_000,
             expire_timestamp: None,
+            is_transactional: false,
             topic_id: None,
         };
         let record = offset_record("g", "t", 5, Some(&value));

@@ -306,6 +306,7 @@ mod tests {
             metadata: String::new(),
             commit_timestamp: timestamp,
             expire_timestamp: None,
+            is_transactional: false,
             topic_id: None,
         };
         plain(timestamp, offset_record("g", "t", partition, Some(&value)))

@@ -67,11 +67,11 @@ impl TransactionState {
 pub(crate) struct Transaction {
     /// The current producer id and epoch.
     pub(crate) producer: Producer,
-    /// The producer id that was replaced when its epochs were exhausted. It is kept to fence that
-    /// producer and to recognize its retries.
+    /// The producer id that was replaced, as when its epochs were exhausted. It is kept to fence
+    /// that producer and to recognize its retries.
     pub(crate) previous_id: Option<ProducerId>,
-    /// The producer id that takes effect when the current transaction completes. It is set only if
-    /// the epochs are exhausted.
+    /// The producer id that takes effect when the current transaction completes. It is set if the
+    /// epochs are exhausted, or the producer ID is being retired.
     pub(crate) next_id: Option<ProducerId>,
     /// The epoch before a bump that the producer itself requested. InitProducerId with this epoch
     /// is a retry and is not fenced (KIP-360). It is cleared when a transaction starts or the
@@ -121,7 +121,7 @@ impl Transaction {
     /// Checks that the request's producer id and epoch are the current ones.
     pub(crate) fn check(&self, producer: Producer) -> Result<(), ErrorCode> {
         if Some(producer.id) == self.previous_id {
-            // This producer id held the transactional id until its epochs were exhausted.
+            // This producer id held the transactional id until it was replaced.
             return Err(ErrorCode::ProducerFenced);
         }
         if producer.id != self.producer.id {

@@ -521,27 +521,22 @@ impl TransactionCoordinator {
         })
     }
 
-    /// Fences a producer epoch in which a decision is lost, so that no commit succeeds in it.
-    ///
-    /// # Errors
-    /// `ConcurrentTransactions` while a transaction of that epoch is ending.
-    pub fn fence(
-        &mut self,
-        now: Now,
-        id: &str,
-        producer: Producer,
-        fresh: ProducerId,
-    ) -> Result<(), ErrorCode> {
+    /// Fences a producer whose decision is lost, and gives its transactional ID the producer ID
+    /// `fresh`. No later marker can then end the undecided transaction. An ongoing transaction is
+    /// aborted, and one that is ending must complete before another call.
+    pub fn retire(&mut self, now: Now, id: &str, producer: Producer, fresh: ProducerId) {
         let held = self.transactions.get_mut(id).filter(|one| one.producer.id == producer.id);
-        let Some(transaction) = held.filter(|one| one.producer.epoch <= producer.epoch) else {
-            return Ok(());
-        };
-        if transaction.state.is_ending() {
-            return Err(ErrorCode::ConcurrentTransactions);
+        let Some(transaction) = held.filter(|one| !one.state.is_ending()) else { return };
+        if transaction.state == TransactionState::Ongoing {
+            // The state log may have lost epochs that the partitions know.
+            transaction.producer = transaction.producer.max(producer);
+            transaction.next_id = Some(fresh);
+            return self.prepare(now, id, false, true, false, fresh);
         }
-        transaction.producer = producer;
-        self.prepare(now, id, false, true, false, fresh);
-        Ok(())
+        let renewed = Producer { id: fresh, epoch: 0 };
+        *transaction = Transaction::new(renewed, transaction.timeout_ms, now.unix_ms);
+        transaction.previous_id = Some(producer.id);
+        self.store(id);
     }
 
     /// Lists the transactional ids that match all filters: state, producer id, and more than

@@ -98,7 +98,6 @@ pub fn read_state_record(key: &[u8], value: &[u8]) -> Option<StateRecord> {
     Some(StateRecord {
         producer: transaction.producer,
         decision: commit.map(|commit| Decision { commit, decided_ms: transaction.updated_ms }),
-        started_ms: transaction.started_ms.unwrap_or(-1),
         bumps_epoch: transaction.client_version >= 2,
         partitions: Vec::from_iter(transaction.partitions),
     })

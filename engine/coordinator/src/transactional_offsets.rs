@@ -46,6 +46,7 @@ impl GroupCoordinator {
                 metadata: metadata.to_owned(),
                 commit_timestamp: now.unix_ms,
                 expire_timestamp: None,
+                is_transactional: false,
                 topic_id: Some(id_of_topic),
             };
             let record = offset_record(group, topic, index, Some(&value));
@@ -370,5 +371,35 @@ mod tests {
         let request = OffsetCommitRequest { group_id: "h".to_owned(), ..plain(5) };
         let response = coordinator.commit(NOW, 8, &request, &topics());
         assert_eq!(response.topics[0].partitions[0].error_code, 0);
+    }
+
+    #[test]
+    fn a_consumer_outside_the_membership_cannot_undo_a_rewind() {
+        let (mut groups, now) = (coordinator(), NOW);
+        let commit = |groups: &mut GroupCoordinator, ms, committed_offset, epoch| {
+            let committed_leader_epoch = Some(model::LeaderEpoch(epoch));
+            let partitions = vec![OffsetCommitPartition {
+                committed_offset,
+                committed_leader_epoch,
+                ..Default::default()
+            }];
+            let all =
+                vec![OffsetCommitTopic { name: "t".into(), partitions, ..Default::default() }];
+            let request =
+                OffsetCommitRequest { group_id: "g".into(), topics: all, ..Default::default() };
+            let response = groups.commit(Now { ms, ..now }, 8, &request, &topics());
+            ErrorCode::from_code(response.topics[0].partitions[0].error_code) == ErrorCode::None
+        };
+        assert!(commit(&mut groups, 0, 200, 1));
+        let log = wire::messages::ShortenedLog {
+            topic: "t".into(),
+            end_offset: 100,
+            ..Default::default()
+        };
+        assert_eq!(groups.rewind(now, &[log], &topics())[0].to, 100);
+        let attempts =
+            [(1, 200, 1), (1, 100, 1), (1, 200, 2), (crate::rewind::LOST_RECORDS_MS, 200, 1)];
+        let accepted = attempts.map(|(ms, offset, epoch)| commit(&mut groups, ms, offset, epoch));
+        assert_eq!(accepted, [false, true, true, true]);
     }
 }

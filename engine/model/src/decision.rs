@@ -2,8 +2,8 @@
 //!
 //! With transaction version 2, the producer epoch identifies a transaction. Otherwise its
 //! predecessor in the partition does: a marker has the time of its decision, so the next decision in
-//! `__transaction_state` that includes the partition is the wanted one. Without a predecessor,
-//! timestamps limit the candidates, and all of those must have the same outcome.
+//! `__transaction_state` that includes the partition is the wanted one. Without a predecessor, the
+//! outcome is known only if every transaction of the epoch in that partition had the same one.
 
 use crate::{Offset, Producer, ProducerId, RecordBatch};
 use std::collections::BTreeMap;
@@ -12,9 +12,6 @@ use std::ops::Range;
 /// The value of `previous_marker_ms` for a producer's first transaction in a partition.
 const NO_MARKER: i64 = i64::MIN;
 
-/// A record that is this much older than its transaction or a preceding marker may have an event time.
-const SEND_DELAY_MS_MAX: i64 = 200;
-
 /// What a partition's log shows of a producer's records since its last marker and the last gap.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenTransaction {
@@ -22,22 +19,8 @@ pub struct OpenTransaction {
     pub producer: Producer,
     /// The timestamp of that producer's previous marker in the partition, or -1 if it is unknown.
     pub previous_marker_ms: i64,
-    /// The transaction was not decided before this time.
-    pub earliest_ms: i64,
-    /// The producer's earlier transactions were decided by this time. Unless the log contradicts it,
-    /// that assumes that a record has the time of its sending.
-    pub latest_ms: i64,
-    /// The timestamp of the last batch, or -1 if the producer's timestamps are in the future.
+    /// The timestamp of the last batch, or -1. It can rule a decision out, but never selects one.
     pub last_batch_ms: i64,
-}
-
-/// How a producer's timestamps have compared with its markers. A later variant overrules an earlier.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Timestamps {
-    #[default]
-    Current,
-    Past,
-    Future,
 }
 
 #[derive(Default)]
@@ -45,7 +28,6 @@ struct History {
     /// The offset and the timestamp of the last marker.
     marker: Option<(Offset, i64)>,
     open: Option<(Offset, OpenTransaction)>,
-    timestamps: Timestamps,
 }
 
 /// Follows the transactions of a log that may have gaps.
@@ -53,8 +35,6 @@ struct History {
 pub struct OpenTransactions {
     /// The offsets since the last gap.
     whole: Range<Offset>,
-    /// The timestamp of the latest marker of any producer.
-    latest_marker_ms: i64,
     producers: BTreeMap<ProducerId, History>,
 }
 
@@ -66,13 +46,9 @@ impl OpenTransactions {
         let start = if gap_end == self.whole.end { self.whole.start } else { gap_end };
         self.whole = start..batch.last_offset().plus(1);
         let producer = batch.producer().filter(|_| batch.is_transactional())?;
-        let History { marker, open, timestamps } = self.producers.entry(producer.id).or_default();
+        let History { marker, open } = self.producers.entry(producer.id).or_default();
         if batch.is_control() {
-            if open.take().is_some_and(|(_, it)| (0..it.last_batch_ms).contains(&ms)) {
-                *timestamps = Timestamps::Future;
-            }
-            *marker = Some((at, ms));
-            self.latest_marker_ms = self.latest_marker_ms.max(ms);
+            (*marker, *open) = (Some((at, ms)), None);
             return None;
         }
         let previous_marker_ms = match *marker {
@@ -80,21 +56,10 @@ impl OpenTransactions {
             None if start == Offset::ZERO && batch.base_sequence() == 0 => NO_MARKER,
             _ => -1,
         };
-        let marker_ms = marker.map_or(-1, |(_, ms)| ms);
-        if ms < marker_ms.max(self.latest_marker_ms - SEND_DELAY_MS_MAX) {
-            *timestamps = Timestamps::Past.max(*timestamps);
-        }
-        let last_batch_ms = if *timestamps == Timestamps::Future { -1 } else { ms };
-        let started = OpenTransaction {
-            producer,
-            previous_marker_ms,
-            earliest_ms: last_batch_ms.max(marker_ms),
-            latest_ms: if *timestamps == Timestamps::Current { ms } else { i64::MAX },
-            last_batch_ms,
-        };
         open.take_if(|(first, it)| *first < start || it.producer != producer);
+        let started = OpenTransaction { producer, previous_marker_ms, last_batch_ms: ms };
         let (_, open) = open.get_or_insert((at, started));
-        open.last_batch_ms = last_batch_ms;
+        open.last_batch_ms = ms;
         Some(*open)
     }
 }
@@ -114,8 +79,6 @@ pub struct StateRecord {
     pub producer: Producer,
     /// The decision of a prepared or completed transaction.
     pub decision: Option<Decision>,
-    /// The time at which the transaction started, or -1.
-    pub started_ms: i64,
     /// Whether the transaction has version 2, so that its decision bumps the epoch.
     pub bumps_epoch: bool,
     /// The partitions of an ongoing or prepared transaction.
@@ -125,28 +88,20 @@ pub struct StateRecord {
 /// Decodes the key and the value of a record of `__transaction_state`.
 pub type ReadStateRecord = fn(&[u8], &[u8]) -> Option<StateRecord>;
 
-/// The decisions that the timestamps allow.
+/// All decisions of the producer's epoch that include the partition.
 #[derive(Default)]
 struct Candidates {
-    /// Whether the state log is whole since before the first candidate.
+    /// Whether the state log is whole since the start of the epoch.
     is_covered: bool,
-    /// The time of the last candidate, once a record has shown it.
-    end_ms: Option<i64>,
     is_ambiguous: bool,
     common: Option<Decision>,
 }
 
 impl Candidates {
-    fn add(&mut self, decision: Decision, started_ms: i64, open: &OpenTransaction) {
-        let Decision { commit, decided_ms } = decision;
-        if (open.earliest_ms..=self.end_ms.unwrap_or(i64::MAX)).contains(&decided_ms) {
-            self.is_ambiguous |= !self.is_covered;
-            self.is_ambiguous |= self.common.is_some_and(|it| it.commit != commit);
-            self.common =
-                Some(self.common.map_or(decision, |it| Decision { decided_ms: -1, ..it }));
-            let lasted = started_ms.saturating_sub(SEND_DELAY_MS_MAX)..decided_ms;
-            self.end_ms = self.end_ms.or(lasted.contains(&open.latest_ms).then_some(decided_ms));
-        }
+    fn add(&mut self, decision: Decision) {
+        self.is_ambiguous |= !self.is_covered;
+        self.is_ambiguous |= self.common.is_some_and(|it| it.commit != decision.commit);
+        self.common = Some(self.common.map_or(decision, |it| Decision { decided_ms: -1, ..it }));
     }
 }
 
@@ -166,6 +121,8 @@ struct Progress {
     candidates: Candidates,
     /// Whether the producer's last record awaits a marker in the partition, in the same epoch.
     is_pending: bool,
+    /// Whether the producer's last record has transaction version 2.
+    bumps_epoch: bool,
     /// Whether the found transaction has completed.
     is_complete: bool,
 }
@@ -184,7 +141,7 @@ impl DecisionSearch {
         let Some(records) = batch.and_then(|batch| batch.records(&mut scratch).ok()) else {
             for Self { progress: search, .. } in all {
                 search.is_after_predecessor = false;
-                search.candidates.is_covered &= search.candidates.end_ms.is_some();
+                search.candidates.is_covered = false;
             }
             return;
         };
@@ -219,21 +176,28 @@ impl DecisionSearch {
         } else if let Some(decision) = record.decision.filter(|it| is_included && in_epoch(it)) {
             let is_next = std::mem::take(&mut search.is_after_predecessor);
             search.found = search.found.or(is_next.then_some(decision));
-            search.candidates.add(decision, record.started_ms, open);
+            search.candidates.add(decision);
         }
-        let is_earlier = record.decision.is_some_and(|it| it.decided_ms < open.earliest_ms);
-        search.candidates.is_covered |= starts_epoch || is_earlier;
-        if bumps > 0 {
-            (search.is_after_predecessor, search.candidates.end_ms) = (false, Some(i64::MIN));
-        }
-        search.is_pending = is_included && bumps == 0;
+        search.candidates.is_covered |= starts_epoch;
+        search.is_after_predecessor &= bumps <= 0;
+        (search.is_pending, search.bumps_epoch) = (is_included && bumps == 0, record.bumps_epoch);
         search.is_complete |= search.found.is_some() && is_idle;
     }
 
-    /// Whether an epoch or a predecessor has identified the transaction, and not only timestamps.
+    /// Whether the records show that the transaction is the one which is ongoing.
     #[must_use]
-    pub fn is_exact(&self) -> bool {
-        self.progress.found.is_some()
+    pub fn is_ongoing(&self) -> bool {
+        let Progress { found, is_pending, bumps_epoch, is_after_predecessor, .. } = self.progress;
+        let Candidates { is_covered, common, .. } = self.progress.candidates;
+        // A client can add partitions with version 2, and still end transactions with version 1.
+        let is_first = (is_covered || bumps_epoch) && common.is_none();
+        found.is_none() && is_pending && (is_after_predecessor || is_first)
+    }
+
+    /// Whether the transaction is decided, and the coordinator is still writing its markers.
+    #[must_use]
+    pub fn is_ending(&self) -> bool {
+        self.progress.found.is_some() && !self.progress.is_complete
     }
 
     /// The decision, if the records show it. Unless the partition shows that the transaction
@@ -242,7 +206,7 @@ impl DecisionSearch {
     pub fn decision(&self, has_ended: bool) -> Option<Decision> {
         let Progress { found, candidates, is_pending, is_complete, .. } = &self.progress;
         let Some(found) = *found else {
-            let has_all = candidates.is_covered && (candidates.end_ms.is_some() || !is_pending);
+            let has_all = candidates.is_covered && (has_ended || !is_pending);
             return candidates.common.filter(|_| has_all && !candidates.is_ambiguous);
         };
         // A whole transaction can be missing from the partition, as after its topic was created

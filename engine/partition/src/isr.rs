@@ -122,6 +122,8 @@ pub struct InSyncReplicas {
     in_sync: Vec<BrokerId>,
     in_sync_min: usize,
     is_recovering: bool,
+    /// Set while no follower may join, because only this leader knows of a task that it must finish.
+    pub is_closed: bool,
     proposed: Option<Proposal>,
     /// An offset that enough ISR followers have reached. `check_slow_followers` chooses a new one
     /// once the other followers have reached it too, or once they are marked slow.
@@ -176,6 +178,7 @@ impl InSyncReplicas {
             in_sync: Vec::new(),
             in_sync_min: 1,
             is_recovering: false,
+            is_closed: false,
             proposed: None,
             follower_target: Target::new(Offset::ZERO),
             disk_target: Target::new(log_end),
@@ -509,7 +512,7 @@ impl InSyncReplicas {
                     && now_ms.saturating_sub(follower.fetched_ms) <= lag_ms_max;
                 let is_same = follower.registered == Some(follower.epoch);
                 let may = follower.registered.is_some() && is_same && !is_spared(follower);
-                !self.in_sync.contains(id) && is_there && may
+                !self.is_closed && !self.in_sync.contains(id) && is_there && may
             };
             let some_join = self.others.iter().any(|(id, follower)| joins(id, follower));
             let stays = |(id, follower): &(&BrokerId, &Replica)| match some_join {

@@ -486,9 +486,14 @@ impl Producers {
     /// Producers do not expire while an append can still be dropped.
     pub fn expire(&mut self, before_ms: i64) {
         self.verifications.retain(|_, (_, since)| *since >= before_ms);
+        self.expire_if(|_, last_ms| last_ms < before_ms);
+    }
+
+    /// As `expire`, for the producers that `is_idle` selects by their ID and last write time.
+    pub fn expire_if(&mut self, is_idle: impl Fn(ProducerId, i64) -> bool) {
         if self.undo.is_empty() {
             let known = self.entries.len();
-            self.entries.retain(|_, e| e.open_since.is_some() || e.last_ms >= before_ms);
+            self.entries.retain(|id, e| e.open_since.is_some() || !is_idle(*id, e.last_ms));
             self.changes += u64::from(self.entries.len() != known);
         }
     }

@@ -26,6 +26,7 @@ mod peers;
 mod reports;
 mod requests;
 mod reserve;
+mod second_cluster;
 mod serve;
 mod snapshots;
 mod status;

@@ -24,6 +24,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use transport::authenticator::Attempt;
@@ -63,6 +64,10 @@ pub struct Settings {
     /// bootstrap one and must include this node. If the list is empty, this node bootstraps a
     /// cluster alone.
     pub servers: Vec<String>,
+    /// Whether the configuration names no other controller.
+    pub is_sole: bool,
+    /// Finds out whether the configuration file has been given other controllers since the start.
+    pub names_others_now: Arc<dyn Fn() -> Pin<Box<dyn Future<Output = bool>>> + Send + Sync>,
     /// The node ids of `servers` in the same order, if they were configured.
     pub ids: Option<Vec<i32>>,
     /// Whether the controller adds itself as a voter when it joins an existing cluster.
@@ -198,6 +203,8 @@ pub(crate) struct Node {
     uncommitted: RefCell<Uncommitted>,
     /// The last active controller that was logged, and its epoch.
     logged_leader: Cell<Option<(i32, i32)>>,
+    /// When `second_cluster` last called the sender of a request.
+    pub(crate) called_back_ms: Cell<Option<u64>>,
     pub(crate) changed: Notify,
     pub(crate) connections: Connections,
 }
@@ -230,6 +237,7 @@ impl Node {
             relocated: RefCell::default(),
             uncommitted: RefCell::default(),
             logged_leader: Cell::default(),
+            called_back_ms: Cell::default(),
             changed: Notify::default(),
         }
     }

@@ -90,6 +90,7 @@ pub struct Examined {
 /// # Errors
 /// The reason for which the controller would fail.
 pub async fn examine(settings: &Settings) -> Result<Examined, QuorumError> {
+    crate::second_cluster::check(settings).await?;
     let read = election_state::read(&settings.dir, settings.node_id).await?;
     let known = if let Read::Known(known) = &read { Some(known) } else { None };
     let (log, corruption) =

@@ -173,6 +173,7 @@ pub(crate) async fn send_vote(
     };
     let topic_name = METADATA_TOPIC.to_owned();
     let request = VoteRequest {
+        candidate_endpoints: node.endpoints(),
         cluster_id: Some(node.cluster_id()),
         voter_id: recipient.0,
         topics: vec![VoteTopic { topic_name, partitions: vec![partition] }],

@@ -7,6 +7,7 @@ use crate::fetches::{self, ConnectionState, METADATA_PARTITION, check_cluster};
 use crate::node::{Handle, Node, Settings, now_ms};
 use crate::reports::Report;
 use crate::requests::{Incoming, decide, is_client_api};
+use crate::second_cluster::{self, Claim};
 use crate::voter_changes;
 use crate::voter_registration;
 use crate::voters::key;
@@ -120,6 +121,7 @@ async fn serve(
     sockets: Vec<Listener>,
     handle: &Arc<Handle>,
 ) -> Result<(), QuorumError> {
+    second_cluster::check(&settings).await?;
     let Some((identity, files, log)) = opening::open(&settings, handle).await? else {
         return Ok(());
     };
@@ -447,6 +449,7 @@ async fn describe_cluster(
         if request.from_node {
             response.connections = node_probe::test_connections(node, request.probe_ms).await;
             response.tls_failure = node_probe::tls_failure(node);
+            response.names_no_controller = second_cluster::is_at_risk(node).await;
         }
         return response;
     }
@@ -592,10 +595,25 @@ fn api_versions(node: &Node, is_known: bool) -> ApiVersionsResponse {
     }
 }
 
+/// Checks that a Raft request is for this cluster, and not for an earlier disk of this node.
+async fn check_addressee(node: &Node, claim: Claim<'_>) -> Result<(), ErrorCode> {
+    let cluster_id = claim.cluster_id;
+    let is_former = second_cluster::is_for_former_disk(node, claim).await;
+    check_cluster(node, cluster_id)?;
+    if is_former { Err(ErrorCode::InvalidVoterKey) } else { Ok(()) }
+}
+
 async fn vote(node: &Node, listener: &str, request: &VoteRequest) -> VoteResponse {
     let refused =
         |error: ErrorCode| VoteResponse { error_code: error.code(), ..Default::default() };
-    if let Err(error) = check_cluster(node, request.cluster_id.as_ref()) {
+    let asked = request.topics.iter().flat_map(|topic| &topic.partitions).next();
+    let voter = (request.voter_id, asked.map_or(DirectoryId::ZERO, |it| it.voter_directory_id));
+    let claim = Claim {
+        cluster_id: request.cluster_id.as_ref(),
+        voter,
+        sender: &request.candidate_endpoints,
+    };
+    if let Err(error) = check_addressee(node, claim).await {
         return refused(error);
     }
     if request.voter_id >= 0 && request.voter_id != node.settings.node_id {
@@ -647,7 +665,11 @@ fn epoch_known(node: &Node) -> Vec<QuorumEpochTopic> {
 }
 
 async fn begin_epoch(node: &Node, request: &BeginQuorumEpochRequest) -> BeginQuorumEpochResponse {
-    if let Err(error) = check_cluster(node, request.cluster_id.as_ref()) {
+    let asked = request.topics.iter().flat_map(|topic| &topic.partitions).next();
+    let voter = (request.voter_id, asked.map_or(DirectoryId::ZERO, |it| it.voter_directory_id));
+    let claim =
+        Claim { cluster_id: request.cluster_id.as_ref(), voter, sender: &request.leader_endpoints };
+    if let Err(error) = check_addressee(node, claim).await {
         return BeginQuorumEpochResponse { error_code: error.code(), ..Default::default() };
     }
     if request.voter_id >= 0 && request.voter_id != node.settings.node_id {

@@ -12,6 +12,7 @@ use crate::objects::Archive;
 use crate::snapshot_format::{self as format, Header, Stamp};
 use crate::snapshot_slot::read_entries;
 use crate::{Fenced, Identity, Layout};
+use metadata::topic_settings::OFFSETS_TOPIC;
 use model::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 use object_store::Version;
 use runtime::clock;
@@ -37,7 +38,13 @@ pub struct Progress {
     pub head: Option<(i64, i64)>,
     /// Whether the bucket has a `CommitHistory` of the partition.
     pub has_history: bool,
+    /// The bucket has every record that was appended up to this time, if the leader knows one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uploaded_ms: Option<i64>,
 }
+
+/// The `uploaded_ms` of a partition that lacks records from before its tiering was enabled.
+pub const NEVER_UPLOADED: i64 = i64::MIN;
 
 /// One line of the object in the bucket in which a broker publishes the upload progress of its
 /// partitions.
@@ -88,6 +95,8 @@ pub struct StoredCut {
     /// The restore point, in milliseconds since the Unix epoch. `read` returns it as `None` only if
     /// the cluster's directory in the bucket has no identity object yet.
     pub ms: Option<i64>,
+    /// The settled time (`offset_history`), which `replace` stores too. Brokers of 0.4.0 store none.
+    pub settled_ms: Option<i64>,
     /// Whether a broker has advanced the restore point, which it does only after it has published
     /// its upload progress.
     is_advanced: bool,
@@ -110,6 +119,7 @@ impl StoredCut {
     /// Stores the current time as the first restore point, unless the bucket already has one.
     pub async fn create(archive: &Archive) -> Result<(), Failure> {
         let stored = Self::read_to_replace(archive).await?;
+        let stored = Self { settled_ms: Some(clock::unix_ms()), ..stored };
         if stored.version.is_none()
             && let Err(failure) = stored.replace(archive, clock::unix_ms(), false).await
         {
@@ -124,10 +134,18 @@ impl StoredCut {
     pub async fn read_to_replace(archive: &Archive) -> Result<Self, Failure> {
         let stored = archive.bucket.get(&cut_key(&archive.layout)).await?;
         let decoded = stored.as_ref().and_then(|(bytes, _)| format::decode(bytes).ok());
-        let ms = decoded.and_then(|(_, content)| format::entries(content).ok()?.pop());
+        let times = decoded.and_then(|(_, content)| format::entries(content).ok());
+        let mut times: Vec<i64> = times.unwrap_or_default();
+        let (ms, settled_ms) = (times.pop(), times.pop());
         let generation = decoded.map_or(0, |(header, _)| header.stamp.generation);
         let is_advanced = decoded.is_some_and(|(header, _)| header.sequence > 0);
-        Ok(Self { ms, is_advanced, generation, version: stored.map(|(_, version)| version) })
+        Ok(Self {
+            ms,
+            settled_ms,
+            is_advanced,
+            generation,
+            version: stored.map(|(_, version)| version),
+        })
     }
 
     /// Stores `ms` as the new restore point. Fails if the stored one has changed since it was read.
@@ -142,7 +160,8 @@ impl StoredCut {
         }
         let stamp = Stamp { generation: archive.generation, ..Stamp::default() };
         let header = Header { stamp, sequence: is_advanced.into(), taken_ms: clock::unix_ms() };
-        let bytes = format::encode(header, &format::content_of([ms]));
+        let bytes =
+            format::encode(header, &format::content_of(self.settled_ms.into_iter().chain([ms])));
         archive.bucket.swap(&cut_key(&archive.layout), &bytes, self.version.as_ref()).await?;
         Ok(())
     }
@@ -214,7 +233,8 @@ impl Evidence {
                 && let Some(id) = TopicPartition::parse(&id)
             {
                 let known = evidence.progress.entry(id).or_insert(progress);
-                *known = progress.max(*known);
+                let uploaded_ms = progress.uploaded_ms.max(known.uploaded_ms);
+                *known = Progress { uploaded_ms, ..progress.max(*known) };
             }
         }
         Ok(evidence)
@@ -317,6 +337,25 @@ impl Evidence {
             }
         }
         if self.corrupt.is_empty() { cut.max(stored_ms) } else { stored_ms }
+    }
+
+    /// The latest time up to which the bucket has every record of these topics. It is at most
+    /// `now_ms`, and unknown if only brokers of 0.4.0 have written the bucket.
+    #[must_use]
+    pub fn settled_ms(
+        &self,
+        topics: &CutTopics,
+        stored_ms: Option<i64>,
+        now_ms: i64,
+    ) -> Option<i64> {
+        let is_known = self.progress.values().any(|one| one.uploaded_ms.is_some());
+        let stored_ms = stored_ms.or(is_known.then_some(NEVER_UPLOADED))?;
+        let uploaded = |id| match self.progress.get(&id).and_then(|one| one.uploaded_ms) {
+            Some(NEVER_UPLOADED) => NEVER_UPLOADED,
+            ms => ms.map_or(stored_ms, |ms| ms.max(stored_ms)),
+        };
+        let tiered = partitions(topics).filter(|(name, _)| *name != OFFSETS_TOPIC);
+        Some(tiered.map(|(_, id)| uploaded(id)).fold(now_ms, i64::min))
     }
 
     /// The names of the partitions for which the bucket may lack transactions that were committed

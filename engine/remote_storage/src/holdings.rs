@@ -27,13 +27,6 @@ pub fn restore_key(layout: &Layout, generation: u32) -> String {
     format!("{}restore-{generation}", layout.cut_prefix())
 }
 
-/// The key of the object in which restore number `generation` has recorded the offsets that followed
-/// its cut. Only this record allows the deletion of their objects.
-#[must_use]
-pub fn dropped_key(layout: &Layout, generation: u32) -> String {
-    format!("{}dropped-{generation}", layout.cut_prefix())
-}
-
 /// Reads the record of a restore. One that is missing or corrupt has no ranges.
 async fn read_ranges(archive: &Archive, key: &str) -> Result<Option<Ranges>, Failure> {
     let range = |(id, start, end): RestoredRange| {
@@ -57,8 +50,6 @@ pub struct Holdings {
     pub(crate) starts: BTreeMap<String, i64>,
     /// The offset range of each partition after each restore, with the number of that restore.
     restores: Vec<(u32, Ranges)>,
-    /// The offsets that followed the cut of each restore.
-    cuts: Vec<(u32, Ranges)>,
 }
 
 impl Holdings {
@@ -66,15 +57,11 @@ impl Holdings {
     pub async fn of_restores(archive: &Archive) -> Result<Self, Failure> {
         let mut holdings = Self::default();
         for generation in 1..=archive.generation {
-            let [kept, dropped] =
-                [restore_key, dropped_key].map(|key| key(&archive.layout, generation));
+            let kept = restore_key(&archive.layout, generation);
             if let Some(ranges) = read_ranges(archive, &kept).await? {
                 holdings.ranges.clone_from(&ranges);
                 holdings.restores.push((generation, ranges));
             }
-            holdings
-                .cuts
-                .extend(read_ranges(archive, &dropped).await?.map(|all| (generation, all)));
         }
         Ok(holdings)
     }
@@ -116,14 +103,6 @@ impl Holdings {
     pub fn lost_tail(&self, id: TopicPartition, head: &Head) -> Option<Range<Offset>> {
         let recorded = self.expected(id).filter(|range| range.end > head.end && !head.is_closed)?;
         Some(head.end.max(recorded.start)..recorded.end)
-    }
-
-    /// Whether a restore has found this object, and has dropped it because of its cut. Other dropped
-    /// objects were missing during the restore, so no one has decided to delete them.
-    #[must_use]
-    pub fn was_cut(&self, id: TopicPartition, entry: &Entry) -> bool {
-        let later = self.cuts.iter().filter(|(generation, _)| *generation > entry.name.generation);
-        later.filter_map(|(_, all)| all.get(&id)).any(|cut| cut.contains(&entry.end.plus(-1)))
     }
 
     /// The records of earlier restores that must change, because these heads list objects that they

@@ -25,6 +25,7 @@ pub mod holdings;
 mod layout;
 mod object;
 pub mod objects;
+pub mod offset_history;
 mod owner;
 pub mod rebuild;
 mod salvage;

@@ -136,10 +136,14 @@ pub enum OffsetsEntry {
         group: String,
         /// The topic id.
         topic_id: String,
-        /// The offset of each partition.
+        /// The offset of each partition. A share group has only a history.
         partitions: Vec<CommittedOffset>,
+        /// The offsets to which a restore may return, the current ones included, by partition and
+        /// then by age. Snapshots of 0.4.0 have none.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        history: Vec<TimedOffset>,
     },
-    /// The name of a share group, whose state no snapshot holds.
+    /// The name of a share group. It precedes the entries with the group's start offsets.
     ShareGroup(String),
 }
 
@@ -157,6 +161,9 @@ pub struct CommittedOffset {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub metadata: String,
 }
+
+/// An offset, and a time by which its group had written the output of all earlier records.
+pub type TimedOffset = (i64, CommittedOffset);
 
 /// Why bytes are not a snapshot that this release can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -243,7 +250,12 @@ mod tests {
             CommittedOffset { partition: 1, offset: 5, leader_epoch: None, metadata: "\n".into() };
         let (group, topic_id) = ("line\nbreak".to_owned(), "id".to_owned());
         let written = [
-            OffsetsEntry::Committed { group, topic_id, partitions: vec![offset] },
+            OffsetsEntry::Committed {
+                history: Vec::new(),
+                group,
+                topic_id,
+                partitions: vec![offset],
+            },
             OffsetsEntry::ShareGroup("workers".to_owned()),
         ];
         let mut content = Vec::new();

@@ -89,6 +89,13 @@ fn repair_command() -> Command {
                 .help("Replace corrupt batches with a gap; all other records keep their offsets"),
         )
         .arg(
+            Arg::new("abort-undecided")
+                .long("abort-undecided")
+                .action(ArgAction::SetTrue)
+                .requires("execute")
+                .help("Also repair a partition in which the outcome of a transaction is lost"),
+        )
+        .arg(
             Arg::new("partition")
                 .long("partition")
                 .value_name("TOPIC-N")
@@ -169,7 +176,8 @@ fn run(args: Vec<OsString>) -> ExitCode {
                 ("empty-unreadable", Mode::EmptyUnreadable),
             ];
             let chosen = flags.into_iter().find(|(flag, _)| args.get_flag(flag));
-            tools::repair(&dirs, &only, chosen.map_or(Mode::Check, |(_, mode)| mode))
+            let mode = chosen.map_or(Mode::Check, |(_, mode)| mode);
+            tools::repair(&dirs, &only, mode, args.get_flag("abort-undecided"))
         }
         (name @ ("recover-quorum" | "rejoin" | "promote"), args) => recovery::run(name, args),
         ("node-label", args) => node_label::run(args),

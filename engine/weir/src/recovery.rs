@@ -219,13 +219,13 @@ async fn promote(dirs: &[&Path], execute: bool) -> Result<(), String> {
     };
     say!(
         "The directories hold a copy of cluster {source}. After the promotion the broker accepts writes and can never \
-         copy that cluster again. Records that it has not copied yet stay missing."
+         copy that cluster again. Records that it has not copied yet stay missing, and groups that have read them are moved back."
     );
     if !execute {
         say!("Nothing was changed. Add --execute to promote the copy.");
         return Ok(());
     }
-    remove(dirs, COPY_OF).await?;
+    notes::promote(dirs, &source).await.map_err(|error| error.to_string())?;
     say!("Done. Start the broker without weir.shadow.of.");
     Ok(())
 }

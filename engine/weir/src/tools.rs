@@ -72,7 +72,12 @@ pub(crate) fn inspect(files: &[PathBuf], details: bool) -> ExitCode {
 }
 
 /// Checks log directories for corruption, and makes the changes that `mode` selects.
-pub(crate) fn repair(dirs: &[PathBuf], only: &[String], mode: Mode) -> ExitCode {
+pub(crate) fn repair(
+    dirs: &[PathBuf],
+    only: &[String],
+    mode: Mode,
+    aborts_undecided: bool,
+) -> ExitCode {
     let print = |line: &str| {
         say!("{line}");
     };
@@ -80,6 +85,7 @@ pub(crate) fn repair(dirs: &[PathBuf], only: &[String], mode: Mode) -> ExitCode 
         Repair {
             mode,
             only,
+            aborts_undecided,
             print: &print,
             is_hidden: &is_hidden,
             read_snapshot,

@@ -520,6 +520,8 @@ message! {
         // Only with `from_node`: a broker's id, and why a controller refuses a changed TLS file.
         node_id: i32 = -1, 0.. in 10_004,
         tls_failure: String = String::new(), 0.. in 10_005,
+        // Whether the responder is one of several voters, but its configuration names no other.
+        names_no_controller: bool = false, 0.. in 10_006,
     }
 }
 

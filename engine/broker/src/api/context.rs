@@ -334,6 +334,15 @@ impl<'a> Partitions<'a> {
         faults
     }
 
+    /// Describes the transactions that wait for an operator.
+    pub(crate) async fn undecided_transactions(self) -> Vec<String> {
+        let mut all = Vec::new();
+        for to in self.0.node.represented_shards(self.0.id()) {
+            all.extend(self.0.call(to, async |owner| owner.undecided_transactions()).await);
+        }
+        all
+    }
+
     /// Names the partitions whose clients wait for the store, and then what else stops tiering.
     pub(crate) async fn tiering_stalls(self) -> String {
         const NAMES_MAX: usize = 10;
@@ -365,17 +374,18 @@ impl<'a> Partitions<'a> {
         self.0.call_owner(id, async move |owner| log_dir_mover::request_move(&owner, id, dir)).await
     }
 
-    /// Writes a transaction marker to these partitions for WriteTxnMarkers. On a single broker the
-    /// sender counts as an operator, and otherwise as a transaction coordinator.
+    /// Writes a transaction marker to these partitions for WriteTxnMarkers. The sender counts as
+    /// an operator on a single broker, or if it is a client that aborts.
     pub(crate) async fn write_markers(
         self,
         marker: (Marker, i64),
-        transaction_version: i8,
+        (transaction_version, is_from_client): (i8, bool),
         partitions: Vec<TopicPartition>,
     ) -> Vec<Result<(), ErrorCode>> {
         let writer = match (self.0.image().has_peers(), transaction_version) {
             (false, _) => MarkerOrigin::Operator,
             (true, 2..) => MarkerOrigin::CoordinatorWithNewEpoch,
+            (true, _) if is_from_client && !marker.0.commit => MarkerOrigin::Operator,
             (true, _) => MarkerOrigin::Coordinator,
         };
         transactions::write_markers(self.0, marker, partitions, writer).await
@@ -429,6 +439,11 @@ impl Groups<'_> {
     /// This shard's current metadata image.
     pub(crate) fn image(self) -> Arc<MetadataImage> {
         self.0.image()
+    }
+
+    /// Moves the groups of this broker's coordinators back, and returns an error code for each.
+    pub(crate) async fn rewind(self, rewinds: Vec<wire::messages::Rewind>) -> Vec<i16> {
+        crate::coordinators::rewinds::apply(self.0, rewinds).await
     }
 
     /// Checks that the cluster and this broker both enable the feature of a group protocol.
@@ -784,7 +799,7 @@ impl Transactions<'_> {
     pub(crate) async fn outcomes(
         self,
         doubted: Vec<wire::messages::DoubtedTransaction>,
-    ) -> Vec<wire::messages::TransactionOutcome> {
+    ) -> wire::messages::ListTransactionsResponse {
         crate::coordinators::outcomes::find(self.0, doubted).await
     }
 

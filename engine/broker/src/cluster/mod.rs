@@ -12,6 +12,7 @@ mod log_reports;
 pub(crate) mod member;
 pub(crate) mod node_probe;
 pub(crate) mod overridden;
+pub(crate) mod peer_defaults;
 pub(crate) mod peers;
 pub(crate) mod producer_ids;
 pub(crate) mod registration;

@@ -199,7 +199,12 @@ pub(crate) async fn run_maintenance(shard: Rc<Shard>) {
     let every = Duration::from_millis(shard.node.config.offsets_check_ms);
     loop {
         for log in shard.coordinators::<GroupLog>() {
-            let _ = log.run(&shard, |_, coordinator, now| coordinator.expire_offsets(now)).await;
+            let expire = |_: StepContext<'_>, coordinator: &mut GroupCoordinator, now: Now| {
+                let Some(extra_ms) = shard.node.extra_offsets_retention_ms() else { return };
+                coordinator
+                    .expire_offsets(Now { unix_ms: now.unix_ms.saturating_sub(extra_ms), ..now });
+            };
+            let _ = log.run(&shard, expire).await;
         }
         timer::sleep(every).await;
     }

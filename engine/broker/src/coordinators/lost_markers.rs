@@ -1,182 +1,213 @@
 //! Restores the transaction markers that a leader has lost, from the coordinator's decisions.
 //!
-//! A replica that starts to lead without another one in the ISR *doubts* its open transactions,
-//! because no coordinator sends the marker of a completed transaction again. The doubt ends with the
-//! coordinator's response, or with the producer's next batch or marker.
+//! A new leader doubts its open transactions (`partitions::doubts`) and asks the coordinators. If
+//! they know no decision, the transaction stays open for an operator, and its producer is fenced.
 
 use crate::cluster::peers;
-use crate::coordinators::outcomes::{self, ABORT, COMMIT, DOUBTED_MAX, LOST, producer_of};
+use crate::coordinators::outcomes::{self, ABORT, COMMIT, DOUBTED_MAX, PENDING, producer_of};
 use crate::coordinators::transactions::write_markers;
+use crate::partitions::doubts::DoubtLevel;
 use crate::partitions::hosted_partition::MarkerOrigin;
 use crate::partitions::log_walk::walk_while;
 use crate::shard::shard::Shard;
-use config::logging::warning;
+use config::logging::{error, warning};
 use metadata::topic_settings::TRANSACTIONS_TOPIC;
 use model::decision::OpenTransactions;
 use model::{Marker, Offset, TopicPartition};
-use runtime::timer;
+use runtime::{clock, timer};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
-use wire::messages::{
-    DoubtedTransaction, ListTransactionsRequest, ListTransactionsResponse, TransactionOutcome,
-};
+use wire::messages::{DoubtedTransaction, ListTransactionsRequest, ListTransactionsResponse};
 
 const RETRY: Duration = Duration::from_millis(200);
-/// The leader looks for a producer's previous marker in this number of offsets before its last batch.
+/// The leader looks for a producer's previous marker in this number of offsets before the start of
+/// its transaction. Unless a loss is likely, it counts them from the last batch.
 const SEARCHED_OFFSETS: i64 = 100_000;
 
-struct Doubt {
+/// The coordinators' response for one transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    /// The coordinator that may know the producer has not responded.
+    Unanswered,
+    /// The coordinator will send the marker.
+    Pending,
+    /// Whether the transaction has committed, and the time of that decision.
+    Decided(bool, i64),
+    /// The producer's coordinator knows no decision.
+    Lost,
+    /// No coordinator knows the producer.
+    Unknown,
+    /// Only a coordinator that cannot respond, such as Kafka's, may know the producer.
+    Unsupported,
+}
+
+struct Question {
     id: TopicPartition,
     first: Offset,
+    /// The leadership in which the doubt arose.
+    term: u64,
     request: DoubtedTransaction,
-    outcome: Option<TransactionOutcome>,
 }
 
 /// Runs on each shard.
 pub(super) async fn restore(shard: Rc<Shard>) {
-    let (queue, mut doubts) = (&shard.membership.doubting, Vec::new());
+    let (queue, mut questions) = (&shard.membership.doubting, Vec::<Question>::new());
+    let next_due = || queue.borrow().values().min().copied();
     while !shard.is_stopping() {
-        match doubts.is_empty() {
-            true => {
-                shard.membership.changed.until(|| queue.borrow().first_key_value().map(drop)).await
-            }
-            false => timer::sleep(RETRY).await,
+        let (known, retry) = (next_due(), questions.first().map(|_| clock::now() + RETRY));
+        let has_changed = shard.membership.changed.until(|| (next_due() != known).then_some(()));
+        timer::before(known.into_iter().chain(retry).min(), has_changed).await;
+        let due = Vec::from_iter(queue.borrow_mut().extract_if(.., |_, at| *at <= clock::now()));
+        for (id, _) in due {
+            questions.retain(|question| question.id != id);
+            let described = shard.call_owner(id, move |owner| describe(owner, id)).await;
+            questions.extend(described.into_iter().flatten());
         }
-        for (id, has_lost_records) in queue.take() {
-            doubts.extend(
-                shard
-                    .call_owner(id, move |owner| describe(owner, id, has_lost_records))
-                    .await
-                    .into_iter()
-                    .flatten(),
-            );
+        let mut verdicts = Vec::new();
+        for some in questions.chunks(DOUBTED_MAX) {
+            let doubted = some.iter().map(|question| question.request.clone()).collect();
+            verdicts.extend(Box::pin(ask_coordinators(&shard, doubted)).await);
         }
-        let mut unanswered =
-            Vec::from_iter(doubts.iter_mut().filter(|it: &&mut Doubt| it.outcome.is_none()));
-        for some in unanswered.chunks_mut(DOUBTED_MAX) {
-            let doubted = some.iter().map(|doubt| doubt.request.clone()).collect();
-            for outcome in Box::pin(request_outcomes(&shard, doubted)).await {
-                if let Some(doubt) = some.get_mut(outcome.index as usize) {
-                    doubt.outcome = Some(outcome);
-                }
-            }
-        }
-        for doubt in std::mem::take(&mut doubts) {
-            doubts.extend(Box::pin(settle(&shard, doubt)).await);
+        for (question, verdict) in std::mem::take(&mut questions).into_iter().zip(verdicts) {
+            questions.extend(Box::pin(settle(&shard, question, verdict)).await);
         }
     }
 }
 
 /// Describes the doubted transactions of a partition that this shard leads.
-async fn describe(
-    shard: Rc<Shard>,
-    id: TopicPartition,
-    has_lost_records: bool,
-) -> Option<Vec<Doubt>> {
+async fn describe(shard: Rc<Shard>, id: TopicPartition) -> Option<Vec<Question>> {
     let (hosted, topic) =
         (shard.hosted(id)?, shard.image().by_id.get(&id.topic_id)?.name.to_string());
     let last_batches = BTreeMap::from_iter(hosted.producers.borrow().last_batches());
-    let mut doubts = BTreeMap::from_iter(hosted.producers.borrow().iter().filter_map(|one| {
-        let first = hosted.producers.doubted_from(one.producer.id)?;
+    let mut questions = BTreeMap::from_iter(hosted.producers.doubts.all().into_iter().map(|it| {
         let request = DoubtedTransaction {
             topic: topic.clone(),
             partition_index: id.partition.0,
-            producer_id: one.producer.id.0,
-            producer_epoch: one.producer.epoch,
+            producer_id: it.producer.id.0,
+            producer_epoch: it.producer.epoch,
+            is_likely: it.level == DoubtLevel::Likely,
             ..Default::default()
         };
-        let last = last_batches.get(&one.producer.id).map_or(first, |last| first.max(*last));
-        Some((last, Doubt { id, first, request, outcome: None }))
+        let last = last_batches.get(&it.producer.id).map_or(it.first, |last| it.first.max(*last));
+        (last, Question { id, first: it.first, term: hosted.term(), request })
     }));
-    hosted.until_written().await.ok()?;
+    // After an error, the coordinator responds without the previous marker.
+    let _ = hosted.until_written().await;
     let (mut transactions, next) = (OpenTransactions::default(), Cell::new(hosted.log.log_start()));
-    for last in Vec::from_iter(doubts.keys().copied()) {
-        let (from, end) =
-            (next.get().max(last.plus(-SEARCHED_OFFSETS)), hosted.leader.borrow().written());
+    let first = questions.values().filter(|it| it.request.is_likely).map(|it| it.first).min();
+    for last in Vec::from_iter(questions.keys().copied()) {
+        let from = next.get().max(first.unwrap_or(last).plus(-SEARCHED_OFFSETS));
         let continues = || next.get() <= last && !hosted.is_closing();
+        let end = hosted.leader.borrow().written();
         let read = walk_while(&hosted.log, from, end, continues, |batch| {
             next.set(batch.last_offset().plus(1));
-            let doubt =
-                doubts.range_mut(batch.base_offset()..).next().filter(|it| *it.0 < next.get());
-            if let Some((open, (_, Doubt { request, .. }))) =
-                transactions.on_batch(batch).zip(doubt)
+            let question =
+                questions.range_mut(batch.base_offset()..).next().filter(|it| *it.0 < next.get());
+            if let Some((open, (_, Question { request, .. }))) =
+                transactions.on_batch(batch).zip(question)
             {
-                request.previous_marker_ms = open.previous_marker_ms;
-                // After an ordinary restart, an event time must not end an ongoing transaction.
-                request.latest_ms = if has_lost_records { open.latest_ms } else { i64::MAX };
-                (request.earliest_ms, request.last_batch_ms) =
-                    (open.earliest_ms, open.last_batch_ms);
+                (request.previous_marker_ms, request.last_batch_ms) =
+                    (open.previous_marker_ms, open.last_batch_ms);
             }
             Ok(())
         });
-        // After a read error, the coordinator decides without the timestamps.
         let _ = read.await;
     }
-    Some(doubts.into_values().collect())
+    Some(questions.into_values().collect())
 }
 
 /// Sends the request to every coordinator, because a partition does not know transactional IDs.
-async fn request_outcomes(
-    shard: &Rc<Shard>,
-    doubted: Vec<DoubtedTransaction>,
-) -> Vec<TransactionOutcome> {
-    let found = RefCell::new(outcomes::find(shard, doubted.clone()).await);
-    let image = shard.image();
-    let topic = image.topic(TRANSACTIONS_TOPIC).filter(|_| found.borrow().len() < doubted.len());
-    let leaders = topic.into_iter().flat_map(|topic| {
-        (0..topic.count()).filter_map(|index| peers::remote_leader(shard, topic.partition(index)?))
-    });
+async fn ask_coordinators(shard: &Rc<Shard>, doubted: Vec<DoubtedTransaction>) -> Vec<Verdict> {
+    let (count, image) = (doubted.len(), shard.image());
+    let partitions = image.topic(TRANSACTIONS_TOPIC).into_iter();
+    let partitions = partitions.flat_map(|it| (0..it.count()).filter_map(|at| it.partition(at)));
+    let mut unsearched =
+        BTreeMap::from_iter(partitions.map(|id| (id.partition.0, peers::remote_leader(shard, id))));
+    let local = outcomes::find(shard, doubted.clone()).await;
+    let leaders = unsearched.values().flatten().filter(|_| local.outcomes.len() < count);
     // The filter keeps the response of a coordinator without the extension small.
     let producer_id_filters = doubted.iter().map(|one| one.producer_id).collect();
     let request = ListTransactionsRequest { producer_id_filters, doubted, ..Default::default() };
+    let leaders = BTreeSet::from_iter(leaders.copied());
+    let responses = RefCell::new(vec![(None, local)]);
     let send = async |leader| {
         let response = peers::send::<_, ListTransactionsResponse>(shard, leader, &request, 0).await;
-        found.borrow_mut().extend(response.into_iter().flat_map(|response| response.outcomes));
+        responses.borrow_mut().extend(response.ok().map(|response| (Some(leader), response)));
     };
-    runtime::all(BTreeSet::from_iter(leaders).into_iter().map(&send).collect()).await;
-    found.take()
+    runtime::all(leaders.into_iter().map(&send).collect()).await;
+    let (mut verdicts, mut otherwise) = (vec![None; count], Verdict::Unknown);
+    for (leader, response) in responses.take() {
+        if response.searched.is_none() {
+            unsearched.retain(|_, led_by| *led_by != leader);
+            otherwise = Verdict::Unsupported;
+        }
+        response.searched.iter().flatten().for_each(|index| _ = unsearched.remove(index));
+        for one in response.outcomes {
+            let Some(verdict) = verdicts.get_mut(one.index as usize) else { continue };
+            *verdict = Some(match one.outcome {
+                PENDING => Verdict::Pending,
+                COMMIT | ABORT => Verdict::Decided(one.outcome == COMMIT, one.decided_ms),
+                _ => Verdict::Lost,
+            });
+        }
+    }
+    let otherwise = if unsearched.is_empty() { otherwise } else { Verdict::Unanswered };
+    verdicts.into_iter().map(|verdict| verdict.unwrap_or(otherwise)).collect()
 }
 
-/// Applies the coordinator's response. Returns the doubt if it remains.
-async fn settle(shard: &Rc<Shard>, mut doubt: Doubt) -> Option<Doubt> {
-    let (id, first, producer) = (doubt.id, doubt.first, producer_of(&doubt.request));
-    let is_pending =
-        doubt.outcome.as_ref().is_some_and(|it| ![COMMIT, ABORT, LOST].contains(&it.outcome));
-    let check = async move |owner: Rc<Shard>| {
-        let (replica, leads) = (owner.replica(id)?, owner.hosted(id).is_some());
-        replica.producers.doubted_from(producer.id).filter(|from| *from == first)?;
-        if is_pending || !leads {
-            replica.producers.end_doubt(producer.id);
-            return None;
-        }
-        Some(replica.name.to_string())
+/// Applies a verdict to the doubt. Returns the doubt's level and the partition's name, unless the
+/// doubt has ended.
+fn apply(shard: &Shard, question: &Question, verdict: Verdict) -> Option<(DoubtLevel, String)> {
+    let hosted = shard.hosted(question.id).filter(|hosted| hosted.term() == question.term)?;
+    let (doubts, id) = (&hosted.producers.doubts, producer_of(&question.request).id);
+    let doubt = doubts.of(id).filter(|doubt| doubt.first == question.first)?;
+    let is_unlikely = matches!(doubt.level, DoubtLevel::Inherited | DoubtLevel::Possible);
+    match verdict {
+        Verdict::Unanswered | Verdict::Decided(..) => {}
+        Verdict::Pending => doubts.end(id),
+        Verdict::Unsupported if is_unlikely => doubts.end(id),
+        Verdict::Lost => doubts.set_level(id, DoubtLevel::Fencing),
+        Verdict::Unknown | Verdict::Unsupported => doubts.set_level(id, DoubtLevel::Undecided),
+    }
+    hosted.update_high_watermark_and_isr(shard);
+    let now = doubts.of(id)?;
+    if now.is_undecided() && !doubt.is_undecided() {
+        error!(
+            "A transaction has lost its marker, and no coordinator knows its outcome. It stays \
+             open and blocks read_committed consumers, and its producer is fenced. Use `weir \
+             transaction abort` to end it.",
+            partition = hosted.name,
+            producer_id = id.0,
+            first_offset = doubt.first
+        );
+    }
+    Some((now.level, hosted.name.to_string()))
+}
+
+/// Acts on the coordinators' response. Returns the question if it must be asked again.
+async fn settle(shard: &Rc<Shard>, question: Question, verdict: Verdict) -> Option<Question> {
+    let (id, first, producer) = (question.id, question.first, producer_of(&question.request));
+    let on_owner =
+        async move |owner: Rc<Shard>| Some((apply(&owner, &question, verdict)?, question));
+    let ((level, name), mut question) = shard.call_owner(id, on_owner).await?;
+    let Verdict::Decided(commit, decided_ms) = verdict else {
+        question.request.must_fence = level == DoubtLevel::Fencing;
+        return (level != DoubtLevel::Undecided).then_some(question);
     };
-    let name = shard.call_owner(id, check).await?;
-    // Only a doubt that outlasts this response proves that the marker was not just in flight.
-    doubt.request.may_fence |= doubt.outcome.take_if(|it| it.outcome == LOST).is_some();
-    let Some(TransactionOutcome { outcome, decided_ms, .. }) = doubt.outcome else {
-        return Some(doubt);
-    };
-    let marker = Marker { producer, commit: outcome == COMMIT, coordinator_epoch: i32::MAX };
+    let marker = Marker { producer, commit, coordinator_epoch: i32::MAX };
     if write_markers(shard, (marker, decided_ms), vec![id], MarkerOrigin::Recovery(first)).await
         != [Ok(())]
     {
-        return Some(doubt);
+        return Some(question);
     }
-    let what = match doubt.request.may_fence && !marker.commit {
-        true => {
-            "Fenced a producer and aborted its transaction in this partition, because the marker is lost and the coordinator cannot identify its decision."
-        }
-        false => "Restored a lost transaction marker from the coordinator's decision.",
-    };
     warning!(
-        "{what}",
+        "Restored a lost transaction marker from the coordinator's decision.",
         partition = name,
         producer_id = producer.id.0,
         first_offset = first,
-        committed = marker.commit
+        committed = commit
     );
     None
 }

@@ -8,6 +8,7 @@ mod lost_markers;
 pub(crate) mod migration;
 pub(crate) mod outcomes;
 pub(crate) mod registry;
+pub(crate) mod rewinds;
 pub(crate) mod share_coordinator;
 pub(crate) mod share_states;
 pub(crate) mod state_log;

@@ -31,4 +31,7 @@ pub(crate) const COORDINATORS: &[CoordinatorKind] = &[
 pub(crate) fn spawn_maintenance(shard: &Rc<Shard>) {
     COORDINATORS.iter().for_each(|kind| spawn((kind.run_maintenance)(Rc::clone(shard))));
     spawn(super::lost_markers::restore(Rc::clone(shard)));
+    if shard.id() == 0 {
+        spawn(super::rewinds::run(Rc::clone(shard)));
+    }
 }

@@ -4,7 +4,7 @@
 use crate::cluster::peers;
 use crate::coordinators::groups::GroupLog;
 use crate::coordinators::state_log::{self, CommitPoint, Machine, Records, StateLog, StepContext};
-use crate::partitions::hosted_partition::MarkerOrigin;
+use crate::partitions::hosted_partition::{HostedPartition, MarkerOrigin};
 use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use crate::shard::verification::Verifications;
@@ -43,9 +43,9 @@ const MARKER_COMMIT_TIMEOUT: Duration = Duration::from_millis(2_500);
 const END_TXN_WAIT: Duration = Duration::from_secs(2);
 /// The time for which a completion record waits to share the fsync of the next record.
 const COMPLETION_LINGER: Duration = Duration::from_millis(50);
-/// The time for which a producer's writes and markers wait for the restoration of a lost marker.
-/// Afterwards they continue the open transaction, as in Kafka.
-const LOST_MARKER_WAIT: Duration = Duration::from_secs(2);
+/// The time for which a producer's write or marker waits while its transaction is doubted. It then
+/// gets a retriable error.
+const DOUBT_WAIT: Duration = Duration::from_millis(500);
 /// The interval at which idle transactional IDs and producer IDs are expired.
 const EXPIRATION_INTERVAL: Duration = Duration::from_secs(600);
 /// The number of transaction coordinator epochs that each start of a standalone broker reserves.
@@ -330,18 +330,19 @@ pub(crate) async fn write_markers(
     partitions.iter().map(|id| results[id]).collect()
 }
 
-/// Waits while one of these partitions may have lost the last marker of its producer, so that the
-/// producer's next transaction does not merge with the earlier one.
-async fn until_markers_restored(
+/// Waits while `admit` rejects something for one of the partitions because of a doubt, which
+/// usually ends sooner than a retry would arrive.
+async fn until_admitted<T: Copy>(
     shard: &Shard,
-    targets: impl Iterator<Item = (TopicPartition, ProducerId)>,
+    targets: impl Iterator<Item = (TopicPartition, T)>,
+    admit: impl Fn(&HostedPartition, T) -> Result<(), ErrorCode>,
 ) {
-    let deadline = clock::now() + LOST_MARKER_WAIT;
-    for (id, producer) in targets {
-        while shard.hosted(id).is_some_and(|it| it.producers.doubted_from(producer).is_some())
+    let deadline = clock::now() + DOUBT_WAIT;
+    for (id, what) in targets {
+        while shard.hosted(id).is_some_and(|it| admit(&it, what).is_err_and(|e| e.is_retriable()))
             && clock::now() < deadline
         {
-            timer::sleep(LOST_MARKER_WAIT / 200).await;
+            timer::sleep(DOUBT_WAIT / 50).await;
         }
     }
 }
@@ -352,14 +353,21 @@ async fn write_owned_markers(
     partitions: Vec<TopicPartition>,
     writer: MarkerOrigin,
 ) -> Vec<(TopicPartition, Result<(), ErrorCode>)> {
-    if matches!(writer, MarkerOrigin::Coordinator | MarkerOrigin::CoordinatorWithNewEpoch) {
-        until_markers_restored(&shard, partitions.iter().map(|id| (*id, marker.0.producer.id)))
-            .await;
-    }
+    let admit = |hosted: &HostedPartition, ()| match writer {
+        MarkerOrigin::Operator | MarkerOrigin::Recovery(_) => Ok(()),
+        _ => hosted.admit_marker(&marker.0, writer),
+    };
+    until_admitted(&shard, partitions.iter().map(|id| (*id, ())), admit).await;
     // The markers of data partitions are all appended before the first wait, so that they share one
     // fsync.
     let (mut begun, mut groups, mut results) = (Vec::new(), Vec::new(), Vec::new());
     for id in partitions {
+        if shard.hosted(id).is_some_and(|it| admit(&it, ()) == Err(ErrorCode::InvalidProducerEpoch))
+        {
+            // The marker is not for the undecided transaction, and the coordinator must get past it.
+            results.push((id, Ok(())));
+            continue;
+        }
         if let Some(log) = shard.coordinator::<GroupLog>(id) {
             groups.push((id, log));
             continue;
@@ -584,7 +592,8 @@ async fn take_guards(
     shard: &Shard,
     written: &[Target],
 ) -> Vec<(Target, Result<VerificationGuard, ErrorCode>)> {
-    until_markers_restored(shard, written.iter().map(|w| (w.id, w.producer.id))).await;
+    let admit = |hosted: &HostedPartition, id| hosted.producers.doubts.admit(id);
+    until_admitted(shard, written.iter().map(|w| (w.id, w.producer.id)), admit).await;
     let now_ms = clock::unix_ms();
     let begin = |w: &Target| {
         // The partition is rejected now. This broker may lead it by the time of the append, which
@@ -592,6 +601,10 @@ async fn take_guards(
         let Some(hosted) = shard.hosted(w.id) else {
             return Some((w.clone(), Err(shard.unavailable_error(w.id))));
         };
+        if let Err(error) = admit(&hosted, w.producer.id) {
+            hosted.rejections.note(Some(w.producer.id), error);
+            return Some((w.clone(), Err(error)));
+        }
         let mut producers = hosted.producers.borrow_mut();
         let is_open = producers.is_open(w.producer);
         (!is_open).then(|| (w.clone(), Ok(producers.begin_verification(w.producer.id, now_ms))))
@@ -631,12 +644,9 @@ pub(crate) async fn run_maintenance(shard: Rc<Shard>) {
                 );
             }
         }
-        // Producer IDs do not expire at startup, when producers retry their batches and the clock
-        // is most likely wrong.
         timer::sleep(EXPIRATION_INTERVAL).await;
-        let before = clock::unix_ms().saturating_sub(shard.producer_expiration_ms());
         for hosted in shard.all_hosted() {
-            hosted.producers.borrow_mut().expire(before);
+            hosted.producers.expire(shard.producer_expiration_ms());
         }
     }
 }

@@ -11,7 +11,9 @@ use crate::partitions::hosted_partition::HostedPartition;
 use crate::partitions::hosted_partition::MarkerOrigin;
 use crate::partitions::hosted_partition::Role;
 use crate::partitions::hosted_partition::SHADOW_IS_READ_ONLY;
-use model::{BatchBuilder, ErrorCode, LeaderEpoch, Marker, Offset, ProducerId, RecordBatch};
+use model::{
+    BatchBuilder, ErrorCode, LeaderEpoch, Marker, Offset, Producer, ProducerId, RecordBatch,
+};
 use partition::{
     AckPoint, AckRequirement, Admission, Durability, Level, Replication, VerificationGuard,
 };
@@ -104,8 +106,8 @@ impl HostedPartition {
             self.rejections.forget(of);
         }
         let again = ErrorCode::NotEnoughReplicas;
-        let admitted = producers
-            .admit(batch, guard)
+        let admitted = (self.producers.doubts.admit(of))
+            .and_then(|()| producers.admit(batch, guard))
             .map_err(|error| self.retriable_if_verified(error, guard, again));
         admitted.inspect_err(|error| self.rejections.note(Some(of), *error))
     }
@@ -144,7 +146,15 @@ impl HostedPartition {
             return Err(ErrorCode::KafkaStorageError);
         }
         let records = i64::from(batch.last_offset_delta()) + 1;
-        self.leader.borrow_mut().on_appended(records, self.committed_at(level));
+        let mut committed_at = self.committed_at(level);
+        if !self.may_show_unsynced.get() && self.is_at_risk(committed_at) {
+            self.may_show_unsynced.set(host.announce_unsynced(self.id));
+            if !self.may_show_unsynced.get() {
+                committed_at = Level::Durable;
+                self.want_durable(base.plus(records));
+            }
+        }
+        self.leader.borrow_mut().on_appended(records, committed_at);
         let snapshot = self.producers.on_appended(batch, base, base.plus(records));
         snapshot.into_iter().for_each(|end| self.want_durable(end));
         if self.unsynced_since.get().is_none() {
@@ -172,6 +182,13 @@ impl HostedPartition {
     fn committed_at(&self, level: Level) -> Level {
         let syncs = self.flushing.get().durability == Durability::Acks;
         if self.has_followers() && syncs { Level::Durable } else { level }
+    }
+
+    /// Whether consumers can read a batch before this replica has fsynced it. A follower with weakened
+    /// durability acknowledges such batches.
+    fn is_at_risk(&self, committed_at: Level) -> bool {
+        let is_weak = matches!(self.flushing.get().durability, Durability::Memory | Durability::Os);
+        committed_at == Level::Written || is_weak && self.role.get() == Role::Follower
     }
 
     /// Appends the broker's own records as the leader, and requests an fsync. Returns the new log
@@ -215,6 +232,21 @@ impl HostedPartition {
         self.append_synced(host, batch, epoch).map(drop)
     }
 
+    /// Checks that a coordinator's marker cannot end a transaction whose own marker is lost. One that
+    /// bumps the epoch of the open transaction is that transaction's own, unless it only fences.
+    pub(crate) fn admit_marker(
+        &self,
+        marker: &Marker,
+        writer: MarkerOrigin,
+    ) -> Result<(), ErrorCode> {
+        let (doubts, Producer { id, epoch }) = (&self.producers.doubts, marker.producer);
+        let is_own = writer == MarkerOrigin::CoordinatorWithNewEpoch
+            && doubts.of(id).is_some_and(|it| {
+                !it.is_undecided() && it.producer.epoch.checked_add(1) == Some(epoch)
+            });
+        if is_own { Ok(()) } else { doubts.admit(id) }
+    }
+
     /// Appends the marker that ends a transaction here, stamped with the time of the decision.
     /// Returns where the log ends then.
     pub(crate) fn append_marker<H: Host>(
@@ -226,9 +258,15 @@ impl HostedPartition {
         self.check_writable()?;
         host.check_leads(self.id)?.map_or(Ok(()), Replication::check_in_sync)?;
         let marker = &match writer {
-            MarkerOrigin::Coordinator | MarkerOrigin::CoordinatorWithNewEpoch => *marker,
+            MarkerOrigin::Coordinator | MarkerOrigin::CoordinatorWithNewEpoch => {
+                self.admit_marker(marker, writer).map(|()| *marker)?
+            }
             MarkerOrigin::Recovery(first)
-                if self.producers.doubted_from(marker.producer.id) != Some(first) =>
+                if self
+                    .producers
+                    .doubts
+                    .of(marker.producer.id)
+                    .is_none_or(|it| it.first != first) =>
             {
                 return Err(ErrorCode::InvalidTxnState);
             }

@@ -32,6 +32,8 @@ impl HostedPartition {
         let is_faulty = self.producers.in_doubt.get() || self.needs_resync.get();
         has_proposal
             || is_faulty
+            || self.is_rebuilding.get()
+            || self.awaits_rewind.get()
             || self.tier.is_working.get()
             || self.is_closing()
             || self.log.is_tied_to_shard()

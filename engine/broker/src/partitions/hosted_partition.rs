@@ -14,7 +14,7 @@ use crate::partitions::remote_log::Tier;
 use config::logging::warning;
 use metadata::effective_config::Flushing;
 use model::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
-use partition::{Advanced, InSyncReplicas, Leader, Replication};
+use partition::{Advanced, Currency, InSyncReplicas, Leader, Replication};
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
 use std::cell::{Cell, RefCell};
@@ -45,6 +45,9 @@ pub(crate) trait Host: 'static {
     fn on_records_lost(self: Rc<Self>, id: TopicPartition);
     /// A data directory has run out of space.
     fn on_disk_full(&self);
+    /// Whether the log directories record that the partition's topic has records without an fsync.
+    /// If not, it starts to record that.
+    fn announce_unsynced(&self, id: TopicPartition) -> bool;
     /// Queues an ISR change for the controller.
     fn on_proposal(&self, proposed: IsrProposal);
     /// Includes the partition in the next periodic check for slow replicas.
@@ -120,6 +123,10 @@ pub(crate) struct HostedPartition {
     /// Set by `repair` when the corruption cannot be repaired in place. The replica is then
     /// reported as lost and stops fetching, so that it can be replicated from scratch.
     pub(crate) needs_resync: Cell<bool>,
+    /// When this follower or shadow of a compacted topic last had all committed records.
+    pub(crate) currency: Cell<Currency>,
+    /// Set while a new copy is built to replace this one, which does not fetch meanwhile.
+    pub(crate) is_rebuilding: Cell<bool>,
     /// Set while this follower lacks committed records, so that no producer waits for its writes.
     pub(crate) is_lagging: Cell<bool>,
     /// The replica fetches that wait for more written records.
@@ -146,6 +153,11 @@ pub(crate) struct HostedPartition {
     /// The start of the `flush.ms` interval: the first append after the log was fully durable, or
     /// the last fsync that left records behind.
     pub(super) unsynced_since: Cell<Option<Nanos>>,
+    /// Whether `Host::announce_unsynced` has returned true. Until then, consumers see only fsynced
+    /// records.
+    pub(super) may_show_unsynced: Cell<bool>,
+    /// Whether this leader has yet to move groups back to its log end, which no other one would.
+    pub(crate) awaits_rewind: Cell<bool>,
     pub(super) flusher_runs: Cell<bool>,
     /// The time at which the flush task's timer fires.
     pub(super) flusher_wakes_at: Cell<Nanos>,
@@ -178,6 +190,8 @@ impl HostedPartition {
             role: Cell::new(role),
             in_sync: RefCell::default(),
             needs_resync: Cell::new(false),
+            currency: Cell::default(),
+            is_rebuilding: Cell::new(false),
             is_lagging: Cell::new(false),
             replica_waiters: RefCell::default(),
             idle_followers: RefCell::default(),
@@ -192,6 +206,8 @@ impl HostedPartition {
             term: Cell::default(),
             failures: Cell::new(0),
             unsynced_since: Cell::new(None),
+            may_show_unsynced: Cell::new(false),
+            awaits_rewind: Cell::new(false),
             flusher_runs: Cell::new(false),
             flusher_wakes_at: Cell::new(Nanos(u64::MAX)),
             closing: Cell::new(false),

@@ -7,9 +7,11 @@
 mod appends;
 pub(crate) mod batch_check;
 mod deletion;
+pub(crate) mod doubts;
 mod flusher;
 pub(crate) mod handover;
 pub(crate) mod hosted_partition;
+mod idle_producers;
 pub(crate) mod isr_proposal;
 pub(crate) mod log_walk;
 pub(crate) mod producer_state;

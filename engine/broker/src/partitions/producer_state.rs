@@ -4,6 +4,8 @@
 //! A snapshot is written only once the log is durable up to its offset, so it is never ahead of the
 //! log.
 
+use crate::partitions::doubts::Doubts;
+use crate::partitions::idle_producers::IdleProducers;
 use crate::partitions::log_walk::{walk, walk_while};
 use config::logging::warning;
 use model::{Offset, ProducerId, RecordBatch};
@@ -11,7 +13,6 @@ use partition::{Aborted, Producers};
 use runtime::clock;
 use runtime::notify::Notify;
 use std::cell::{Cell, Ref, RefCell, RefMut};
-use std::collections::BTreeMap;
 use storage::tools::repair::KnownTransactions;
 use storage::{AbortedSpan, Log, StorageError};
 
@@ -52,8 +53,8 @@ pub(crate) struct ProducerState {
     /// corrupt log. In a cluster the replica then neither leads nor fetches, until `repair`
     /// resolves it.
     pub(crate) in_doubt: Cell<bool>,
-    /// The first offset of each open transaction whose marker may be lost.
-    doubted: RefCell<BTreeMap<ProducerId, Offset>>,
+    pub(crate) doubts: Doubts,
+    idle: RefCell<IdleProducers>,
     unsaved_bytes: Cell<u64>,
     /// The log offset that the snapshot on disk covers.
     saved_to: Cell<Offset>,
@@ -70,7 +71,8 @@ impl ProducerState {
         Self {
             producers: self.producers.take().into(),
             in_doubt: self.in_doubt.clone(),
-            doubted: self.doubted.clone(),
+            doubts: self.doubts.clone(),
+            idle: self.idle.take().into(),
             unsaved_bytes: self.unsaved_bytes.clone(),
             saved_to: self.saved_to.clone(),
             saved_changes: self.saved_changes.clone(),
@@ -186,21 +188,9 @@ impl ProducerState {
         self.producers.borrow_mut()
     }
 
-    /// Notes that the markers of the open transactions may be lost. Returns whether any is open.
-    pub(crate) fn doubt_open_transactions(&self) -> bool {
-        let producers = self.borrow();
-        let open = producers.iter().filter_map(|one| Some((one.producer.id, one.open_since?)));
-        self.doubted.replace(open.collect());
-        !self.doubted.borrow().is_empty()
-    }
-
-    /// The first offset of the producer's open transaction, if its marker may be lost.
-    pub(crate) fn doubted_from(&self, id: ProducerId) -> Option<Offset> {
-        self.doubted.borrow().get(&id).copied()
-    }
-
-    pub(crate) fn end_doubt(&self, id: ProducerId) {
-        self.doubted.borrow_mut().remove(&id);
+    /// Expires the producers that have been idle for this time.
+    pub(crate) fn expire(&self, expiration_ms: i64) {
+        self.idle.borrow_mut().expire(&mut self.borrow_mut(), clock::now(), expiration_ms);
     }
 
     /// Applies an appended batch, after which the log ends at `end`. If a snapshot becomes due, it
@@ -214,7 +204,7 @@ impl ProducerState {
         if batch.producer_id() >= 0 {
             self.borrow_mut().on_batch(batch, base, clock::unix_ms());
             if batch.is_transactional() {
-                self.end_doubt(ProducerId(batch.producer_id()));
+                self.doubts.end(ProducerId(batch.producer_id()));
             }
         }
         let unsaved = self.unsaved_bytes.get() + batch.bytes().len() as u64;

@@ -87,8 +87,6 @@ pub(crate) struct Recorded {
     pub(crate) is_truncated: bool,
     /// `weir repair` has left gaps below this offset, whose records the bucket may have.
     pub(crate) gaps_below: Option<Offset>,
-    /// `weir repair` has truncated the log since the last start, whether or not the topic is tiered.
-    pub(crate) has_lost_records: bool,
     uploaded: Offset,
 }
 
@@ -294,11 +292,8 @@ impl Tier {
     ) -> Result<Recorded, StorageError> {
         let [has_start, is_truncated, has_gaps, has_uploaded] =
             log.has_side_files([FILE, TRUNCATED_FILE, GAPS_FILE, UPLOADED_FILE]);
-        let mut recorded = Recorded {
-            is_truncated: is_truncated && is_tiered,
-            has_lost_records: is_truncated,
-            ..Recorded::default()
-        };
+        let mut recorded =
+            Recorded { is_truncated: is_truncated && is_tiered, ..Recorded::default() };
         if is_truncated && !is_tiered {
             log.remove_side_file(TRUNCATED_FILE).await?;
         }

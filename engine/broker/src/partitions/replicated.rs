@@ -4,7 +4,7 @@ use crate::partitions::hosted_partition::{Host, HostedPartition, Role};
 use crate::partitions::isr_proposal::IsrProposal;
 use metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
-use partition::{Decision, InSyncReplicas, NotCounted, Placement};
+use partition::{Currency, Decision, InSyncReplicas, NotCounted, Placement};
 use runtime::clock;
 use std::ops::Range;
 use std::rc::Rc;
@@ -123,6 +123,7 @@ impl HostedPartition {
     /// leader.
     fn resign(&self, host: &impl Host) {
         self.role.set(Role::Follower);
+        self.currency.set(Currency::default());
         *self.in_sync.borrow_mut() = None;
         self.term.set(self.term.get() + 1);
         // Uncommitted records may be truncated now, so no wait for their commit may succeed.
@@ -180,7 +181,11 @@ impl HostedPartition {
             host.watch_followers(self.id);
         }
         let proposal = match &mut *self.in_sync.borrow_mut() {
-            Some(in_sync) => in_sync.propose(high_watermark, written, now_ms, lag_ms_max),
+            Some(in_sync) => {
+                in_sync.is_closed =
+                    self.awaits_rewind.get() || self.producers.doubts.need_this_leader();
+                in_sync.propose(high_watermark, written, now_ms, lag_ms_max)
+            }
             None => None,
         };
         if let Some(proposal) = proposal {

@@ -28,7 +28,7 @@ pub(super) async fn apply_retention(leader: &Leadership<'_>) -> Result<(), Failu
     let legacy_ms = |written_ms| hosted.log.legacy_object_ms(written_ms);
     let retained = head.retained(
         start.max(head.start),
-        leader.topic.retention,
+        leader.shard.deletion_rules(leader.topic).0,
         unuploaded_bytes,
         clock::unix_ms(),
         legacy_ms,
@@ -47,8 +47,8 @@ pub(super) async fn apply_retention(leader: &Leadership<'_>) -> Result<(), Failu
 /// Removes the records below the log start offset from the head object (the partition's manifest in
 /// the bucket), once every replica in the ISR has that log start offset.
 pub(super) async fn trim(leader: &mut Leadership<'_>) -> Result<(), Failure> {
-    let (hosted, start) =
-        (leader.hosted, purged_input::head_start(leader, leader.topic.retention).await?);
+    let (retention, _) = leader.shard.deletion_rules(leader.topic);
+    let (hosted, start) = (leader.hosted, purged_input::head_start(leader, retention).await?);
     let is_behind = |head: &Head| !head.entries.is_empty() && head.start < start;
     leader.check()?;
     if !is_behind(&leader.head()) || !hosted.isr_has_deleted_below(start) {
@@ -136,8 +136,7 @@ async fn sweep(leader: &mut Leadership<'_>, is_disabled: bool) -> Result<(), Fai
     for (name, size) in orphans {
         let entry = archive.entry_of(id, name, size).await?;
         let offsets = entry.map_or(name.base..name.base.plus(1), |entry| entry.offsets());
-        let is_discarded = is_disabled && head.entries.is_empty()
-            || entry.is_some_and(|entry| restores.was_cut(id, &entry));
+        let is_discarded = is_disabled && head.entries.is_empty();
         // A restore has reused the offsets of such an object, so the log has other records there.
         let is_unique =
             entry.is_some_and(|one| restores.is_dropped(id, &one) && one.end > head.start);

@@ -365,7 +365,7 @@ async fn lead(
         if !leader.may_delete() {
             return Ok(());
         }
-        if let Some(cleaning) = topic.compaction.filter(|_| rules.is_enabled) {
+        if let Some(cleaning) = shard.deletion_rules(topic).1.filter(|_| rules.is_enabled) {
             Box::pin(compaction::compact_if_due(leader, cleaning, compaction)).await?;
         }
         garbage::collect(leader, !rules.is_enabled && rules.deletes_on_disable).await

@@ -156,7 +156,8 @@ pub(super) async fn upload_due(
         if hosted.is_catching_up() {
             return Ok(false);
         }
-        plan.whole = plan.limit;
+        // That includes the records that a copy lag would hold back.
+        (plan.whole, plan.limit) = (decided, decided);
     }
     plan.forced = plan.forced.max(plan.whole);
     // Wait for an fsync: the high watermark includes records with acks=1, which a power failure

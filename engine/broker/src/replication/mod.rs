@@ -10,6 +10,7 @@ mod division;
 pub(crate) mod fetcher_manager;
 pub(crate) mod leader_throttle;
 pub(crate) mod log_dir_mover;
+mod rebuild;
 mod remote_ranges;
 pub(crate) mod repair;
 pub(crate) mod replica_fetcher;

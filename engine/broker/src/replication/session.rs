@@ -27,8 +27,8 @@ impl FetchTarget {
     ) -> Option<Self> {
         let led = source.partitions.get(&id).filter(|one| one.fetcher() == fetcher)?;
         let hosted = shard.replica(id)?;
-        let can_fetch =
-            hosted.role() != Role::Leader && !hosted.log.is_offline() && !hosted.awaits_repair();
+        let is_held = hosted.awaits_repair() || hosted.is_rebuilding.get();
+        let can_fetch = hosted.role() != Role::Leader && !hosted.log.is_offline() && !is_held;
         let (topic, leader_epoch) = (led.topic.clone(), led.leader_epoch);
         let waits = leader_epoch.is_some_and(|epoch| shard.awaits_bootstrap(&hosted, epoch));
         (can_fetch && !waits).then_some(Self { id, topic, hosted, leader_epoch })

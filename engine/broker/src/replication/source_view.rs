@@ -5,6 +5,7 @@ use crate::replication::source::{FetcherId, Source};
 use crate::shard::shard::Shard;
 use model::TopicPartition;
 use runtime::notify::Notify;
+use runtime::turns::Turns;
 use runtime::{clock, timer};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,8 @@ pub(crate) struct View {
     pub(crate) changed: Notify,
     /// The running fetchers.
     pub(crate) fetchers: RefCell<BTreeSet<FetcherId>>,
+    /// The queue of the replicas that are rebuilt, which run one at a time.
+    pub(crate) rebuilds: Rc<Turns<()>>,
     /// A shadow's lag in records, for each partition of this shard.
     lags: RefCell<BTreeMap<TopicPartition, i64>>,
     /// This shard's contribution to the count of partitions that no shard fetches.

@@ -7,7 +7,7 @@ use crate::server::binding::BoundController;
 use crate::server::host_limits::CONTROLLER_THREAD;
 use crate::server::startup_checks::Owner;
 use config::logging::{Level, event, limited, line};
-use config::{Config, ControllerConfig};
+use config::{Config, ControllerConfig, Sources};
 use metadata::security::SecurityMetadata;
 use quorum::{Handle, Report, ServedListener, Settings};
 use runtime::threads::{RunningThread, Threads};
@@ -40,6 +40,11 @@ pub(super) fn settings(
         listeners,
         // Existing topics must never join a cluster that does not know them.
         servers: if owner.brings { Vec::new() } else { here.servers.clone() },
+        is_sole: here.is_sole,
+        names_others_now: {
+            let file = config.file.clone();
+            Arc::new(move || Box::pin(names_several_controllers(file.clone())))
+        },
         ids: here.ids.clone(),
         auto_join: here.auto_joins,
         new_cluster_id,
@@ -73,6 +78,16 @@ pub(super) fn settings(
         }),
         report: log,
     }
+}
+
+/// Whether the configuration file, as the next start would read it, lists several controllers.
+async fn names_several_controllers(file: Option<String>) -> bool {
+    let (Some(path), mut sources) = (file, Sources::default()) else { return false };
+    let read = runtime::fs::read(std::path::Path::new(&path)).await;
+    let names = ["controller.quorum.bootstrap.servers", "controller.quorum.voters"];
+    let count = |list: &str| list.split(',').filter(|entry| !entry.trim().is_empty()).count();
+    read.is_ok_and(|bytes| sources.add_file(&path, &bytes).is_ok())
+        && names.iter().filter_map(|name| sources.get(name)).any(|list| count(list) > 1)
 }
 
 /// Whether brokers could not replicate, or no client could authenticate, without SCRAM users. A node

@@ -93,6 +93,7 @@ pub(crate) fn spawn_tasks(shard: &Rc<Shard>) {
     spawn(resync::run(Rc::clone(shard)));
     if shard.id() == 0 {
         spawn(checkpoint::write_periodically(Rc::clone(shard)));
+        spawn(crate::cluster::peer_defaults::follow(Rc::clone(shard)));
     }
     if shard.id() == 0 && shard.node.tiers() {
         spawn(bucket::uploads::supervise(Rc::clone(shard)));

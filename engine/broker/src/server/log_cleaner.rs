@@ -48,7 +48,9 @@ async fn dirtiest(shard: &Rc<Shard>) -> Option<(Rc<HostedPartition>, CompactionR
     for hosted in shard.all_hosted() {
         let image = shard.image();
         let Some(topic) = image.by_id.get(&hosted.id.topic_id) else { continue };
-        let Some(rules) = topic.compaction else { continue };
+        let Some(rules) = topic.compaction.and_then(|_| shard.deletion_rules(topic).1) else {
+            continue;
+        };
         // Skip tiered partitions, which the leader compacts in the bucket. Local compaction could
         // remove a tombstone while the bucket still has its key.
         let is_tiered = shard.is_tiered(hosted.id) || hosted.log_start() < hosted.log.log_start();

@@ -5,6 +5,7 @@ use crate::cluster::member::Member;
 use crate::cluster::overridden;
 use crate::coordinators::migration;
 use crate::coordinators::registry::{self, COORDINATORS};
+use crate::coordinators::rewinds;
 use crate::fetch::throttle::Throttles;
 use crate::metadata::initial_users::create_initial_users;
 use crate::network::connection_limits::ConnectionLimits;
@@ -50,6 +51,8 @@ use crate::shard::node::Node;
 use crate::shard::producer_ids::ProducerIdAuthority;
 use crate::shard::remote_storage::RemoteNode;
 use crate::shard::shard::{Message, Shard};
+use crate::shard::shared_defaults::SharedPeerDefaults;
+use crate::shard::shared_losses::SharedLosses;
 use config::Config;
 use config::listeners::Endpoint;
 use config::logging::{error, info, warning};
@@ -306,6 +309,11 @@ async fn run_first_shard(
             return shut_down(&shard, dirs).await.and_then(|ended| why.map_or(Ok(ended), Err));
         }
     };
+    if !node.is_in_cluster() && !node.is_shadow() {
+        // No client may see a group that is ahead of its log.
+        Box::pin(rewinds::rewind_all(&shard)).await;
+        Box::pin(shadow::promotion::finish(&shard)).await?;
+    }
     for to in 0..shards {
         shard.call(to, |shard| async move { spawn_background_tasks(&shard) }).await;
     }
@@ -610,14 +618,11 @@ async fn start(mut config: Config, resources: &mut HostResources) -> Result<Star
     let catalog = std::mem::take(&mut found.catalog);
     let (found_dirs, mut recovery) = found.split();
     recovery.avoided = avoided;
-    let id_of = |dir: &DataDir| (dir.path().to_owned(), dir.superblock().directory_id);
-    let data: Vec<_> = found_dirs.iter().map(|(dir, _)| id_of(dir)).collect();
-    for (path, _) in data.iter().filter(|_| config.member.is_some()) {
-        recovery.committed.push(high_watermarks::read(path).await);
+    for (dir, _) in found_dirs.iter().filter(|_| config.member.is_some()) {
+        recovery.committed.push(high_watermarks::read(dir.path()).await);
     }
-    recovery.left = find_left_tails(&data, &found_dirs, resources).await;
-    let memory_dir =
-        record_tail_cache_location(&recovery.left, &data, resources.memory_dir.as_deref()).await;
+    let (losses, memory_dir) =
+        take_over_tails(&found_dirs, &catalog, &mut recovery, resources).await;
     let (dirs, shared) = watched(found_dirs, resources);
     let embedded =
         start_controller(&mut config, controller, &own_cluster_id, &owner, &mut resources.threads)?;
@@ -647,6 +652,8 @@ async fn start(mut config: Config, resources: &mut HostResources) -> Result<Star
         throttles: Throttles::default(),
         scaling: ScalingCounts::default(),
         scrub: ScrubStatus::default(),
+        losses,
+        peer_defaults: SharedPeerDefaults::default(),
         data_connections: AtomicUsize::new(0),
         spare_results: Spares::new(8 * shards),
         cache_budget: Arc::default(),
@@ -666,6 +673,25 @@ async fn start(mut config: Config, resources: &mut HostResources) -> Result<Star
     };
     let (node, recovery, brings) = (node.into(), recovery.into(), owner.brings);
     Ok(Started { node, dirs, catalog, store, listeners, recovery, embedded, brings })
+}
+
+/// Finds the previous run's tail caches and what was lost with them, and then records where those
+/// of this run are.
+async fn take_over_tails(
+    dirs: &[(DataDir, Arc<Reserve>)],
+    catalog: &Catalog,
+    recovery: &mut Recovery,
+    resources: &HostResources,
+) -> (SharedLosses, Option<(PathBuf, Run)>) {
+    let opened = Vec::from_iter(dirs.iter().map(|(dir, _)| dir));
+    let id_of = |dir: &&DataDir| (dir.path().to_owned(), dir.superblock().directory_id);
+    let data = Vec::from_iter(opened.iter().map(id_of));
+    recovery.left = find_left_tails(&data, dirs, resources).await;
+    let losses = lost_tail::find(&opened, catalog, recovery).await;
+    (
+        losses,
+        record_tail_cache_location(&recovery.left, &data, resources.memory_dir.as_deref()).await,
+    )
 }
 
 /// Opens the log directories. Returns them with the cluster membership that they record, and the

@@ -6,6 +6,7 @@
 mod access;
 mod hidden_topics;
 mod metadata_log;
+pub(crate) mod promotion;
 mod source;
 mod topics;
 

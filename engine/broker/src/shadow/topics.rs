@@ -9,7 +9,7 @@ use crate::shard::shard::Shard;
 use client::Cluster;
 use config::logging::{info, warning};
 use metadata::effective_config::SettingValues;
-use metadata::topic_settings;
+use metadata::{deletion_rules, topic_settings};
 use model::{Topic, TopicId};
 use runtime::clock::{self, Nanos};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +26,8 @@ const TOPICS_PER_REQUEST: usize = 200;
 const RESOURCE_TOPIC: i8 = 2;
 /// The config source of a value that is set on the topic.
 const SOURCE_TOPIC: i8 = 1;
+/// The config source of a built-in value.
+const SOURCE_DEFAULT: i8 = 5;
 /// This setting is not mirrored, because it is meant for a cluster and a promoted shadow is a
 /// single broker.
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
@@ -61,17 +63,15 @@ impl Topics {
             record_source(shard, &source.cluster_id).await?;
             self.is_noted = true;
         }
-        self.fetch_settings(cluster, source).await?;
+        self.fetch_settings(cluster, source, &shard.node.config.set).await?;
         self.note_unread(source);
         let image = shard.image();
         // A default retention must not delete records that the source's setting would keep.
         let fallback = |id: &TopicId| {
             let mut stored =
                 image.by_id.get(id).map(|one| one.settings.clone()).unwrap_or_default();
-            for name in
-                ["retention.ms", "retention.bytes"].iter().filter(|_| self.unread.contains(id))
-            {
-                stored.entry((*name).to_owned()).or_insert_with(|| "-1".to_owned());
+            if self.unread.contains(id) {
+                deletion_rules::keep_all(&mut stored);
             }
             stored
         };
@@ -121,11 +121,13 @@ impl Topics {
         }
     }
 
-    /// Fetches the source's topic-level settings, and keeps those that this broker supports.
+    /// Fetches the effective settings of the source's topics, and keeps those that this broker
+    /// supports. `own_defaults` would apply to any that a topic does not store.
     async fn fetch_settings(
         &mut self,
         cluster: &mut Cluster,
         source: &Source,
+        own_defaults: &SettingValues,
     ) -> Result<(), BrokerError> {
         let is_old = self.settings_at.is_none_or(|at| clock::now() >= at + SETTINGS_EVERY);
         let wanted =
@@ -144,12 +146,22 @@ impl Topics {
                 let requested = part.iter().find(|(_, name)| *name == result.resource_name);
                 let Some((id, _)) = requested else { continue };
                 let mut settings = SettingValues::new();
-                let on_topic =
-                    result.configs.into_iter().filter(|c| c.config_source == SOURCE_TOPIC);
-                for (name, value) in on_topic.filter_map(|c| Some((c.name, c.value?))) {
+                for entry in result.configs {
+                    let (name, is_on_topic) = (entry.name, entry.config_source == SOURCE_TOPIC);
+                    let Some(value) = entry.value else { continue };
                     match topic_settings::read(&name, &value) {
                         _ if name == MIN_INSYNC_REPLICAS => {}
-                        Ok(value) => drop(settings.insert(name, value)),
+                        Ok(value) if is_on_topic => drop(settings.insert(name, value)),
+                        // The source's built-in values of Weir's own settings change with its release.
+                        _ if entry.config_source == SOURCE_DEFAULT && name.starts_with("weir.") => {
+                        }
+                        _ if !is_on_topic => {
+                            let value = topic_settings::nearest(&name, &value).0;
+                            if let Some(inherited) = topic_settings::setting(&name).ok().zip(value)
+                            {
+                                deletion_rules::store(&mut settings, inherited, own_defaults);
+                            }
+                        }
                         Err(why) if self.unknown.insert(name.clone()) => {
                             warning!(
                                 "Ignored an unsupported setting of a source topic.",
@@ -158,7 +170,7 @@ impl Topics {
                                 error = why
                             );
                         }
-                        Err(_) => {}
+                        _ => {}
                     }
                 }
                 self.settings.insert(*id, settings);

@@ -9,6 +9,9 @@ use std::time::Duration;
 /// neither the requests nor other processes on the core wait for it.
 const RESTS: Duration = Duration::from_micros(300);
 
+/// See `grace_ms`.
+pub(crate) const GRACE_MS: i64 = 7 * 24 * 3600 * 1000;
+
 /// Returns a function that says how long compaction pauses after a time slice. The pause is zero if
 /// the shard has begun no request since the previous call.
 pub(crate) fn rests(shard: &Shard) -> impl Fn() -> Duration {
@@ -22,13 +25,12 @@ pub(crate) fn rests(shard: &Shard) -> impl Fn() -> Duration {
 
 /// The extra time for which compaction keeps tombstones and transaction markers after their delete
 /// horizon: a week while a replica is outside the ISR, and otherwise none. A replica that returns
-/// after their removal would keep the key, or keep the transaction open. The wait is limited
+/// after their removal must be rebuilt (`replication::rebuild`). The wait is limited
 /// because a shadow is never in the ISR.
 pub(crate) fn grace_ms(shard: &Shard, hosted: &HostedPartition) -> i64 {
-    const WEEK_MS: i64 = 7 * 24 * 3600 * 1000;
     let image = shard.image();
     let topic = image.by_id.get(&hosted.id.topic_id);
     let placed = topic.and_then(|topic| topic.placed(hosted.id.partition.0));
     let is_whole = placed.is_none_or(|placed| placed.in_sync.len() == placed.replicas.len());
-    if is_whole { 0 } else { WEEK_MS }
+    if is_whole { 0 } else { GRACE_MS }
 }

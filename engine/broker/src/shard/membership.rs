@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use storage::directory::high_watermarks::HighWatermarks;
+use storage::directory::replacement::StagedLog;
 use wire::messages::NodeConnection;
 
 /// The lowest and highest supported version, by API key.
@@ -41,17 +42,17 @@ pub(crate) struct Membership {
     /// The replicas that the controller has elected as leader but that cannot lead yet. They are
     /// tried again with each new metadata image.
     pub(crate) not_leading: RefCell<BTreeSet<TopicPartition>>,
-    /// The leaders that have started to doubt their open transactions, and whether a repair or an
-    /// unclean election is the reason.
-    pub(crate) doubting: RefCell<BTreeMap<TopicPartition, bool>>,
-    /// The replicas that `weir repair` has truncated, until they lead.
-    pub(crate) repaired: RefCell<BTreeSet<TopicPartition>>,
+    /// The leaders that have started to doubt their open transactions, and when they ask the
+    /// coordinators.
+    pub(crate) doubting: RefCell<BTreeMap<TopicPartition, Nanos>>,
     /// The ISR proposals that wait to be sent to the controller.
     pub(crate) proposed: RefCell<Vec<IsrProposal>>,
     /// The partitions for the next check for slow replicas. Idle partitions are not added.
     pub(crate) watched: RefCell<BTreeSet<TopicPartition>>,
     /// The replicas that were deleted for a resync, and whose recreation must be retried.
     pub(crate) pending_recreation: RefCell<BTreeSet<TopicPartition>>,
+    /// The new copies that wait for the lock on the catalog, to replace their replicas.
+    pub(crate) staged: RefCell<BTreeMap<TopicPartition, StagedLog>>,
     /// The replicas that the repair task must visit, even if their logs are no longer corrupt.
     pub(crate) awaiting_repair: RefCell<BTreeSet<TopicPartition>>,
     /// For a corrupt replica, the leader and the offset at which the check of its log last failed.
@@ -72,6 +73,8 @@ pub(crate) struct Membership {
     /// its writes.
     pub(crate) checkpointed: RefCell<Vec<HighWatermarks>>,
     pub(crate) checkpoint_turns: Rc<Turns<()>>,
+    /// On shard 0: the lock that serializes the writes of the file `losses`.
+    pub(crate) losses_turns: Rc<Turns<()>>,
 }
 
 impl Membership {

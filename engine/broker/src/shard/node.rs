@@ -21,6 +21,8 @@ use crate::quotas::meters::Meters;
 use crate::shard::produce_results::Results;
 use crate::shard::producer_ids::ProducerIdAuthority;
 use crate::shard::remote_storage::RemoteNode;
+use crate::shard::shared_defaults::SharedPeerDefaults;
+use crate::shard::shared_losses::SharedLosses;
 use config::Config;
 use config::listeners::Endpoint;
 use config::logging::warning;
@@ -95,6 +97,8 @@ pub(crate) struct Node {
     pub(crate) quota_meters: Meters,
     pub(crate) scaling: ScalingCounts,
     pub(crate) scrub: ScrubStatus,
+    pub(crate) losses: SharedLosses,
+    pub(crate) peer_defaults: SharedPeerDefaults,
     /// The number of connections that have produced or consumed.
     pub(crate) data_connections: AtomicUsize,
     pub(crate) spare_results: Spares<Results>,

@@ -60,6 +60,10 @@ impl Host for Shard {
         self.membership.changed.notify();
     }
 
+    fn announce_unsynced(&self, id: TopicPartition) -> bool {
+        self.announce_unsynced(id.topic_id)
+    }
+
     fn on_proposal(&self, proposed: IsrProposal) {
         self.membership.proposed.borrow_mut().push(proposed);
         self.membership.changed.notify();

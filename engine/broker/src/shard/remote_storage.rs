@@ -64,6 +64,8 @@ pub(crate) struct RemoteNode {
     /// The restore point (the time as of which a restore keeps transactions) as it was last read
     /// from the bucket, in ms since the Unix epoch, or `i64::MIN` if it is unknown.
     pub(crate) cut_ms: AtomicI64,
+    /// The stored time up to which the bucket has the records of every tiered partition.
+    pub(crate) settled_ms: AtomicI64,
     /// Since when this broker has failed to upload a snapshot, in milliseconds since the Unix
     /// epoch, or zero. The first is for the metadata, and the second for the offsets.
     pub(crate) snapshots_fail_since_ms: [AtomicI64; 2],
@@ -139,6 +141,7 @@ impl RemoteNode {
             pause: TieringPause::default(),
             is_clone: AtomicBool::new(false),
             is_sole: AtomicBool::new(false),
+            settled_ms: AtomicI64::new(0),
             disputed: Mutex::default(),
             cut_ms: AtomicI64::new(i64::MIN),
             snapshots_fail_since_ms: Default::default(),

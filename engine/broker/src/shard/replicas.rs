@@ -1,6 +1,7 @@
 //! Opens, serves, truncates and removes the replicas of a shard, and applies their roles.
 
 use crate::observe::partition_log::{log_recovery, partition_name, with_remedy};
+use crate::partitions::doubts::DoubtLevel;
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::producer_state::ProducerState;
 use crate::partitions::remote_log::{Recorded, Tier};
@@ -9,7 +10,7 @@ use crate::shard::shard::Shard;
 use config::logging::{error, info, warning};
 use metadata::image::{MetadataImage, TopicImage};
 use model::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
-use partition::Leader;
+use partition::{Currency, Leader};
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;
@@ -17,6 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::directory::data_dirs::Recovery;
 use storage::directory::log_manager::{Opened, Refusal};
+use storage::directory::losses::Loss;
+use storage::directory::replacement::StagedLog;
 use storage::{Log, StorageError};
 
 /// The number of partitions that are recovered or closed concurrently.
@@ -82,6 +85,7 @@ impl Shard {
                 let Some(Opened { id, log, recovered }) = next else { break };
                 let name = partition_name(&self.image(), id);
                 log_recovery(&name, log.log_end(), &recovered);
+                self.note_recovered(&log, &recovered).await;
                 let recovery = Box::pin(Tier::recover(&log, &name, self.is_tiered(id)));
                 let start = recovery.await.unwrap_or_else(|error| {
                     error!(
@@ -122,7 +126,6 @@ impl Shard {
         recorded: Recorded,
     ) {
         let role = if recorded.was_repaired() { Role::Follower } else { self.node.first_role() };
-        self.membership.repaired.borrow_mut().extend(recorded.has_lost_records.then_some(id));
         let start = recorded.start.unwrap_or(log.log_start());
         if start < log.log_start() && !recorded.is_start_missing {
             self.node.remote.identity.on_evicted_log();
@@ -158,20 +161,11 @@ impl Shard {
         self.change_hosted(id).insert(id, Rc::clone(&hosted));
         match role {
             Role::Leader => {
-                self.doubt_transactions(&hosted, false);
+                self.on_leading(&hosted, DoubtLevel::Possible);
                 self.create_coordinator(&hosted, topic);
             }
             Role::Follower => self.take_role(&hosted),
             Role::Shadow => {}
-        }
-    }
-
-    /// Has a leader that may have lost markers request the outcomes of its open transactions.
-    fn doubt_transactions(&self, hosted: &HostedPartition, is_unclean: bool) {
-        let was_repaired = self.membership.repaired.borrow_mut().remove(&hosted.id);
-        if hosted.producers.doubt_open_transactions() {
-            self.membership.doubting.borrow_mut().insert(hosted.id, is_unclean || was_repaired);
-            self.membership.changed.notify();
         }
     }
 
@@ -204,10 +198,12 @@ impl Shard {
                     // batch may just have been rejected here.
                     hosted.rejections.note(None, ErrorCode::NotLeaderOrFollower);
                 }
-                if placed.in_sync.len() == 1 {
-                    self.doubt_transactions(hosted, placed.is_recovering);
+                if placed.is_recovering {
+                    self.node.losses.suspect(hosted.id, Loss::Any);
                 }
-                self.membership.repaired.borrow_mut().remove(&hosted.id);
+                let is_alone = placed.in_sync.len() == 1;
+                let level = if is_alone { DoubtLevel::Possible } else { DoubtLevel::Inherited };
+                self.on_leading(hosted, level);
                 self.create_coordinator(hosted, topic);
                 // The coordinator loads at once, because the previous leader may have left work
                 // unfinished.
@@ -264,6 +260,53 @@ impl Shard {
         made?;
         self.serve(id, topic, created?, ProducerState::default(), Recorded::default());
         Ok(())
+    }
+
+    /// Replaces a follower or a shadow with a closed copy that had all committed records at
+    /// `current_ms`, and whose records below `start` are deleted. Returns false if it must stay.
+    ///
+    /// # Errors
+    /// A disk operation fails, and the partition is offline.
+    pub(crate) async fn replace_replica(
+        self: &Rc<Self>,
+        hosted: &Rc<HostedPartition>,
+        staged: StagedLog,
+        start: Offset,
+        current_ms: i64,
+    ) -> Result<bool, StorageError> {
+        // The lock on the catalog keeps other tasks from creating or removing the partition.
+        let (id, owner) = (hosted.id, self.id());
+        self.membership.staged.borrow_mut().insert(id, staged);
+        let replace = async move |shard: Rc<Self>| {
+            let staged = shard.membership.staged.borrow_mut().remove(&id);
+            let hosted = shard.replica(id).filter(|it| it.is_rebuilding.get());
+            let hosted = hosted.filter(|it| it.role() != Role::Leader && !shard.is_stopping());
+            let settings = shard.image().by_id.get(&id.topic_id).map(|topic| topic.log);
+            let (Some(staged), Some(hosted), Some(settings)) = (staged, hosted, settings) else {
+                return Ok(false);
+            };
+            shard.change_hosted(id).remove(&id);
+            if let Err(error) = hosted.close(&*shard, true).await {
+                hosted.log.set_offline();
+                shard.change_hosted(id).insert(id, hosted);
+                return Err(error);
+            }
+            let opened = shard.logs.replace(&hosted.log, staged, settings).await?;
+            shard.serve_opened(vec![opened]).await;
+            Ok(true)
+        };
+        let locked = async move |first: Rc<Self>| {
+            let turn = first.catalogue().turns.take(());
+            turn.wait().await;
+            first.call(owner, replace).await
+        };
+        let is_replaced = self.call(0, locked).await?;
+        if let Some(new) = self.replica(id).filter(|it| is_replaced && it.role() != Role::Leader) {
+            new.currency.set(Currency::at(current_ms));
+            new.on_leaders_high_watermark(&**self, new.log.log_end());
+            let _ = new.delete_records(Some(start.max(new.log_start()))).await;
+        }
+        Ok(is_replaced)
     }
 
     /// Closes and deletes a replica that was already removed from `hosted`.
@@ -340,7 +383,8 @@ impl Shard {
         // A shadow follows its source's log start offset instead.
         while !self.node.is_shadow() {
             runtime::timer::sleep(every).await;
-            for hosted in self.all_hosted() {
+            // The startup may still change the topics' settings.
+            for hosted in self.all_hosted().into_iter().filter(|_| self.phase.begun.get()) {
                 // A read error may have been transient, or a missing marker may have arrived since.
                 hosted.rebuild_aborted_transactions().await;
                 if hosted.role() == Role::Follower {
@@ -349,7 +393,7 @@ impl Shard {
                 }
                 let image = self.image();
                 let Some(topic) = image.by_id.get(&hosted.id.topic_id) else { continue };
-                hosted.retain(topic.retention).await;
+                hosted.retain(self.deletion_rules(topic).0).await;
             }
         }
     }

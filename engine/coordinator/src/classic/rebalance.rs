@@ -319,7 +319,7 @@ impl GroupCoordinator {
     }
 
     /// Removes a member, fails its waiting requests, and starts or continues a rebalance.
-    pub(super) fn remove_member(
+    pub(crate) fn remove_member(
         &mut self,
         now: Now,
         id: &str,

@@ -8,6 +8,7 @@ use super::partitions::{Held, Partitions, each};
 use super::patterns::Patterns;
 use super::records::{self, Key, Value};
 use crate::classic::group::GROUP_BYTES_MAX;
+use crate::consumer::admission::JOIN_EPOCH;
 use crate::log_record::LogRecord;
 use crate::offsets::OffsetExpiry;
 use crate::step::{Now, Topics};
@@ -313,6 +314,7 @@ impl ConsumerGroup {
             Some(_) if epoch > current => Err(ErrorCode::IllegalGeneration),
             // Older versions do not define the member epoch errors.
             None if version < COMMIT_SINCE => Err(ErrorCode::UnsupportedVersion),
+            None if current == JOIN_EPOCH => Err(ErrorCode::UnknownMemberId),
             None if epoch > current => Err(ErrorCode::StaleMemberEpoch),
             _ => Ok((epoch < current).then_some(epoch)),
         }

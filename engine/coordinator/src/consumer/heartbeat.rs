@@ -200,6 +200,31 @@ impl ConsumerGroup {
         effects.records.push(records::epoch(id, self.epoch, self.topics_hash));
     }
 
+    /// Makes the members rejoin. Returns those with the classic protocol, which it cannot fence.
+    pub(crate) fn fence_members(
+        &mut self,
+        now: Now,
+        id: &str,
+        reason: &'static str,
+        effects: &mut Effects,
+    ) -> Vec<String> {
+        let (classic, others): (Vec<_>, _) = self
+            .members
+            .keys()
+            .cloned()
+            .partition(|it| self.members[it].metadata.classic.is_some());
+        for member_id in &others {
+            let Some(next) = self.members[member_id].current.fenced() else { continue };
+            effects.records.push(records::current(id, member_id, &next));
+            self.set_current(member_id, next);
+            self.members.get_mut(member_id).expect("it exists").reset_rebalance_deadline(now);
+        }
+        // A member must not get its old epoch back, in which a delayed commit would be valid.
+        self.bump_epoch(id, (reason, None), effects);
+        self.next_assignment_at = 0;
+        classic
+    }
+
     /// Adds the member or updates its metadata from the request. Bumps the group epoch if the
     /// member is new or its subscription changed.
     fn update_member(

@@ -2,6 +2,7 @@
 //! its target assignment.
 
 use super::partitions::{Held, Partitions, has, intersects};
+use crate::consumer::admission::JOIN_EPOCH;
 use model::TopicId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -118,6 +119,23 @@ impl<K: Ord + Clone> CurrentAssignment<K> {
     /// Whether the member is fully reconciled at this assignment epoch.
     pub(crate) fn is_at(&self, epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == epoch
+    }
+
+    /// The assignment of a fenced member. Its heartbeats and commits fail until it rejoins, and no other
+    /// member gets its partitions before then. Returns `None` if it has left, or is fenced already.
+    pub(crate) fn fenced(&self) -> Option<Self> {
+        let mut revoking = self.revoking.clone();
+        for (topic, held) in &self.assigned {
+            revoking.entry(topic.clone()).or_default().extend(held);
+        }
+        let (epoch, state, assigned) = (JOIN_EPOCH, MemberState::Unrevoked, Held::new());
+        (self.epoch > epoch).then_some(Self {
+            epoch,
+            previous_epoch: epoch,
+            state,
+            assigned,
+            revoking,
+        })
     }
 
     /// Returns the next reconciliation step toward `goal`, or `None` if the member cannot advance.

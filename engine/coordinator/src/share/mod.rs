@@ -13,6 +13,7 @@ mod group_shown;
 mod heartbeat;
 pub(crate) mod member;
 pub(crate) mod records;
+pub(crate) mod restored;
 pub(crate) mod state;
 pub(crate) mod state_records;
 pub(crate) mod states;

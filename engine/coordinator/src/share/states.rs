@@ -7,9 +7,11 @@
 use super::state::{DeliveryBatch, SharePartitionKey, ShareState};
 use super::state_records::{self, ShareStateRecord, snapshot};
 use crate::log_record::LogRecord;
+use crate::rewind::MovedBack;
 use crate::step::{Now, Topics};
 use model::ErrorCode;
 use std::collections::BTreeMap;
+use wire::messages::ShortenedLog;
 
 /// The maximum number of batches that `write` accepts in a request or in the merged state. The
 /// state is one record, which is always written whole.
@@ -222,6 +224,37 @@ impl ShareStates {
         if self.states.remove(key).is_some() {
             self.records.push(state_records::tombstone(key));
         }
+    }
+
+    /// Forgets all progress from the end of each log on, and in partitions that their topic lacks.
+    /// The new state epoch fences a leader that has read the state before.
+    pub fn rewind(
+        &mut self,
+        now: Now,
+        logs: &[ShortenedLog],
+        topics: &dyn Topics,
+    ) -> Vec<MovedBack> {
+        let by_id = logs.iter().map(|log| ((log.topic_id, log.partition_index), log.end_offset));
+        let ends = BTreeMap::from_iter(by_id);
+        let rewound = |(key, state): (&SharePartitionKey, &ShareState)| {
+            let topic = topics.name_of(key.topic)?;
+            let is_missing = topics.find(topic).is_some_and(|(_, count)| key.partition >= count);
+            let to = ends.get(&(key.topic, key.partition)).copied().or(is_missing.then_some(0))?;
+            let ends = state.batches.iter().map(|batch| batch.last_offset + 1);
+            let from = Some(ends.fold(state.start_offset, i64::max)).filter(|from| *from > to)?;
+            let (group, topic) = (key.group.clone(), topic.to_owned());
+            Some((key.clone(), MovedBack { group, topic, partition: key.partition, from, to }))
+        };
+        let (keys, moved): (Vec<_>, Vec<_>) = self.states.iter().filter_map(rewound).unzip();
+        for (key, MovedBack { to: end, .. }) in keys.iter().zip(&moved) {
+            let mut state = self.states[key].clone();
+            state.batches.retain(|batch| batch.first_offset < *end);
+            state.batches.iter_mut().for_each(|it| it.last_offset = it.last_offset.min(end - 1));
+            state.start_offset = state.start_offset.min(*end);
+            (state.state_epoch, state.completed) = (state.state_epoch.saturating_add(1), -1);
+            self.store(now, key, state);
+        }
+        moved
     }
 
     /// Deletes the states of topics that no longer exist.

@@ -10,6 +10,7 @@ use super::status::Status;
 use super::tasks::{Role, TaskKey, Tasks};
 use super::topology::{self, Plan};
 use crate::classic::group::GROUP_BYTES_MAX;
+use crate::consumer::admission::JOIN_EPOCH;
 use crate::consumer::admission::change_instance;
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::member::CurrentAssignment;
@@ -281,6 +282,7 @@ impl StreamsGroup {
     ) -> Result<Option<i32>, ErrorCode> {
         let member = self.members.get(member_id).ok_or(ErrorCode::UnknownMemberId)?;
         match member.current.epoch {
+            JOIN_EPOCH => Err(ErrorCode::UnknownMemberId),
             current if epoch > current => Err(ErrorCode::StaleMemberEpoch),
             current => Ok((epoch < current).then_some(epoch)),
         }

@@ -462,8 +462,29 @@ impl GroupCoordinator {
         })
     }
 
+    /// Makes the members rejoin, in a new epoch.
+    pub(crate) fn fence_streams_members(
+        &mut self,
+        now: Now,
+        id: &str,
+        reason: &'static str,
+        topics: &dyn Topics,
+    ) {
+        let Ok(group) = self.streams_group_mut(id) else { return };
+        let mut records = Vec::new();
+        for member_id in Vec::from_iter(group.members.keys().cloned()) {
+            let Some(next) = group.members[&member_id].current.fenced() else { continue };
+            records.push(records::current(id, &member_id, &next));
+            group.set_current(&member_id, next);
+            group.members.get_mut(&member_id).expect("it exists").reset_rebalance_deadline(now);
+        }
+        let rebalance = group.bump_epoch(id, (reason, None), topics, &mut records);
+        self.effects.rebalances.push(rebalance);
+        self.effects.records.extend(records);
+    }
+
     /// Removes members and bumps the group epoch, so that later heartbeats reassign their tasks.
-    fn remove_streams_members(
+    pub(crate) fn remove_streams_members(
         &mut self,
         now: Now,
         id: &str,

@@ -448,13 +448,8 @@ fn search_finds_each_decision_and_never_that_of_another_transaction() {
                 .coordinator
                 .add_partitions(harness.now, T, producer, &partitions, version)
                 .unwrap();
-            let open = OpenTransaction {
-                producer,
-                previous_marker_ms,
-                earliest_ms: harness.now.unix_ms,
-                latest_ms: i64::MAX,
-                last_batch_ms: harness.now.unix_ms,
-            };
+            let last_batch_ms = harness.now.unix_ms;
+            let open = OpenTransaction { producer, previous_marker_ms, last_batch_ms };
             match kind {
                 2 => harness.coordinator.on_time(Now { ms: 60_000, ..harness.now }, || None),
                 4 => {}
@@ -480,15 +475,9 @@ fn search_finds_each_decision_and_never_that_of_another_transaction() {
             assert_eq!(search(open, log.iter().map(Some)), pair[1].1, "{version:?} {history}");
         }
         for (open, outcome) in all {
-            let timed =
-                OpenTransaction { previous_marker_ms: -1, latest_ms: open.earliest_ms - 1, ..open };
-            let untimed = OpenTransaction { previous_marker_ms: -1, earliest_ms: -1, ..open };
-            for open in [open, timed] {
-                assert_eq!(search(open, log.iter().map(Some)), outcome, "{version:?} {history}");
-            }
-            for (lost, open) in
-                (0..log.len()).flat_map(|at| [open, timed, untimed].map(|it| (at, it)))
-            {
+            let unmarked = OpenTransaction { previous_marker_ms: -1, ..open };
+            assert_eq!(search(open, log.iter().map(Some)), outcome, "{version:?} {history}");
+            for (lost, open) in (0..log.len()).flat_map(|at| [open, unmarked].map(|it| (at, it))) {
                 let corrupt = log.iter().enumerate().map(|(at, it)| (at != lost).then_some(it));
                 for found in [search(open, log[lost..].iter().map(Some)), search(open, corrupt)] {
                     assert!(found.is_none() || found == outcome, "{version:?} {history} {lost}");

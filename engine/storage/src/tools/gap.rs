@@ -3,7 +3,7 @@
 //! Without its marker, a transaction would stay open, or share the outcome of its producer's next
 //! one. The outcome comes from the remains of the marker, the producer snapshot or the coordinator's
 //! log. Without any of them, a transaction that may still commit gets no marker. One that has ended
-//! is aborted, so that no consumer gets an aborted record.
+//! is reported as undecided, and the repair aborts it only if the operator says so.
 
 use crate::log::aborted_spans::AbortedSpan;
 use crate::log::scanner::Scanner;
@@ -91,9 +91,6 @@ impl Transactions {
         for one in own.filter(|one| one.next_marker.is_none()) {
             one.next_batch.get_or_insert((at, producer.epoch));
             one.next_marker = Marker::read(batch).map(|marker| (at, marker.commit));
-            if batch.is_control() && batch.max_timestamp() >= 0 {
-                one.open.latest_ms = one.open.latest_ms.min(batch.max_timestamp() - 1);
-            }
         }
     }
 

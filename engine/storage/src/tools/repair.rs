@@ -46,6 +46,8 @@ pub struct Repair<'a> {
     pub mode: Mode,
     /// The names of the partitions to change. An empty list means all.
     pub only: &'a [String],
+    /// Whether the operator accepts the outcomes that the report gives to undecided transactions.
+    pub aborts_undecided: bool,
     /// Takes the lines of the report.
     pub print: &'a dyn Fn(&str),
     /// Whether a log directory's tail cache belongs to another user, and so was not read.
@@ -273,6 +275,12 @@ impl Repair<'_> {
                 "skipped: the running broker repairs this from another replica, but would not fill \
                  a gap; if no other replica has the records, name the partition with --partition",
             ),
+            Mode::Execute if !plan.transactions.undecided.is_empty() && !self.aborts_undecided => {
+                Err(
+                    "skipped: no file shows whether the transaction committed; restore the partition \
+                     from a backup, or add --abort-undecided",
+                )
+            }
             Mode::EmptyUnreadable if plan.is_corrupt() => {
                 Err("skipped: the partition is also corrupt; run --execute first")
             }
@@ -409,8 +417,8 @@ impl Repair<'_> {
         }
         for (offsets, is_aborted) in &plan.transactions.undecided {
             let what = match is_aborted {
-                true => "is lost; --execute aborts it",
-                false => "is not known; its producer's next marker will end it",
+                true => "is lost; --abort-undecided aborts it",
+                false => "is lost; with --abort-undecided, its producer's next marker ends it",
             };
             say!(self, "  the outcome of a transaction within {} {what}", offsets_text(offsets));
         }
@@ -443,10 +451,7 @@ impl Repair<'_> {
             say!(self, "{name}: {} batches are empty now", emptied.count());
         } else if plan.edits().any(|(_, edit)| edit.with.is_empty()) {
             say!(self, "{name}: truncated at offset {end}");
-            say!(
-                self,
-                "  new records reuse the later offsets; reset the groups that have read those"
-            );
+            say!(self, "  new records reuse the later offsets; the broker moves the groups back");
             if !plan.notes.kept.is_empty() {
                 say!(
                     self,

@@ -5,7 +5,8 @@ use crate::log::compact_at;
 use crate::space::{append, batch, flush_all, partition, simulate, start};
 use model::record_batch::stored_prefix;
 use model::{
-    BatchBuilder, BrokerId, Compression, LeaderEpoch, LogSettings, Offset, RecordBatch, Retention,
+    BatchBuilder, BrokerId, Compression, LeaderEpoch, LogSettings, Marker, Offset, Producer,
+    ProducerId, RecordBatch, Retention,
 };
 use runtime::random::Random;
 use runtime::simulated::{Disk, Simulation};
@@ -21,7 +22,12 @@ use storage::{Log, StorageError};
 const SETTINGS: LogSettings = LogSettings { segment_bytes: 40_000, segment_ms: i64::MAX };
 
 async fn repair(mode: Mode) -> bool {
+    repair_with(mode, true).await
+}
+
+async fn repair_with(mode: Mode, aborts_undecided: bool) -> bool {
     let repair = Repair {
+        aborts_undecided,
         mode,
         only: &[],
         print: &|line| println!("{line}"),
@@ -236,4 +242,33 @@ fn invalid_end_of_a_segment_is_quarantined_and_ends_the_claim_of_a_clean_shutdow
         runtime::fs::remove_dir_all(&dir.join("doubts")).unwrap();
         assert_eq!(doubts::read(dir).await, None);
     });
+}
+
+#[test]
+fn repair_changes_nothing_without_the_outcome_of_a_transaction() {
+    let (disk, producer) = (Disk::default(), Producer { id: ProducerId(1), epoch: 0 });
+    simulate(&disk, async {
+        let dir = DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap();
+        let (home, mut builder) = (start(false).await.0, BatchBuilder::default());
+        let log = Log::create(&home, partition(0), SETTINGS).unwrap();
+        home.sync_names().await.unwrap();
+        for sequence in 0..2 {
+            builder.begin(1);
+            builder.set_producer(producer, sequence, true);
+            builder.push(1, None, Some(b"v"), &[]);
+            append(&log, builder.finish(Compression::None));
+            let marker = Marker { producer, commit: true, coordinator_epoch: 0 };
+            log.append(marker.put(&mut builder, 2), log.log_end(), LeaderEpoch(1)).unwrap();
+        }
+        flush_all(&log, true).await;
+        log.close().await.unwrap();
+        dir.close_clean().await.unwrap();
+    });
+    let path = segments(&disk).remove(0);
+    let all = batches(&disk.copy_of(&path).bytes());
+    disk.scribble(&path, all[0].len() as u64, &vec![0xff; all[1].len()]);
+    let corrupt = disk.copy_of(&path).bytes();
+    assert!(simulate(&disk, repair_with(Mode::Execute, false)));
+    assert_eq!(disk.copy_of(&path).bytes(), corrupt);
+    assert!(!simulate(&disk, repair(Mode::Execute)));
 }

@@ -549,6 +549,7 @@ impl Life {
         self.change_topics(&node).await;
         self.check_logs(&node, false).await;
         let check = Repair {
+            aborts_undecided: false,
             mode: Mode::Check,
             only: &[],
             print: &|_| (),

@@ -299,3 +299,21 @@ pub(crate) fn fetch_all_records(client: &mut Client) -> (Vec<FetchedRecord>, Err
         });
     (found, error)
 }
+
+/// Produces one record with `acks=1`. The broker fsyncs such records until it has stored that their
+/// topic has unsynced ones, so this waits for that.
+pub(crate) fn announce_unsynced(
+    client: &mut Client,
+    data: &std::path::Path,
+    topic: &str,
+    partition: i32,
+) {
+    let frame = client.produce_frame(topic, 1, &[(partition, &batch(1, 100))]);
+    client.send(&frame);
+    assert!(client.receive().is_some());
+    let is_stored =
+        || std::fs::read_to_string(data.join("losses")).is_ok_and(|it| it.contains("unsynced"));
+    testkit::eventually("the topic is announced", is_stored);
+    // A creation fsyncs the same directory, and so ends after the fsync of that file's name.
+    client.create("after-the-announcement", 1);
+}

@@ -53,7 +53,8 @@ fn metrics_report_latency_of_every_request_stage() {
     let free = free_on("127.0.0.2");
     let broker = start_broker(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
     let mut client = broker.client();
-    client.create("t", 4);
+    client.create("t", 5);
+    crate::common::announce_unsynced(&mut client, broker.data(), "t", 4);
     let records = batch(3, 300);
     let batches: Vec<_> = (0..4).map(|partition| (partition, &records[..])).collect();
     for acks in [1, -1] {
@@ -105,7 +106,7 @@ fn metrics_report_latency_of_every_request_stage() {
         assert_eq!(value(metrics, &all), count);
         count
     };
-    assert_eq!(count("produce"), 21.0);
+    assert_eq!(count("produce"), 22.0);
     assert!(count("append") >= 21.0 && count("shard_queue") >= 21.0);
     // An append that needs no fsync is written before its response only if its segment has no
     // allocated space yet.
@@ -113,7 +114,7 @@ fn metrics_report_latency_of_every_request_stage() {
     assert_eq!(count("fetch_wake_up"), 1.0);
     assert!(value(metrics, "weir_io_syncs_total") >= 11.0);
     assert!(value(metrics, "process_resident_memory_bytes") > 1e6);
-    assert_eq!(value(metrics, "weir_requests_total{api=\"Produce\"}"), 21.0);
+    assert_eq!(value(metrics, "weir_requests_total{api=\"Produce\"}"), 22.0);
     assert_eq!(value(metrics, "weir_requests_total{api=\"Fetch\"}"), 1.0);
     assert_eq!(value(metrics, "weir_connections"), 2.0);
     assert!(value(metrics, "weir_connections_max") > 2.0);

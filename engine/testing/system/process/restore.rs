@@ -207,7 +207,10 @@ fn a_restore_fences_the_old_running_broker_and_the_restored_broker_takes_over() 
     assert!((151..202).contains(&end), "{result:#}");
     assert_eq!(names(&result, "not_restored", "local_topics"), json!(["local", "secret"]));
     assert_eq!(names(&result, "not_restored", "open_transactions"), json!(["t-0"]));
-    assert_eq!(names(&result, "changed", "pinned_settings"), json!(["t: retention.ms=-1"]));
+    assert_eq!(
+        names(&result, "changed", "pinned_settings"),
+        json!(["local", "secret", "t"].map(|topic| format!("{topic}: retention.ms=-1")))
+    );
     // The last offset is the abort marker.
     new.written.retain(|(at, _)| *at < end - 1);
     new.assert_reads_from(0);

@@ -346,7 +346,7 @@ fn acks_1_records_survive_kill_9_while_the_file_system_is_frozen() {
     let mut client = broker.client();
     client.create("t", 1);
     // The first record creates the segment, which a frozen file system would block.
-    assert_eq!(client.produce("t", 1, &batch(1, 100)), Some((0, 0)));
+    crate::common::announce_unsynced(&mut client, &data, "t", 0);
     let frozen = Frozen(disk.0.path());
     if !frozen.set("--freeze") {
         unavailable("no file system can be frozen");
@@ -368,19 +368,27 @@ fn single_record_in_tail_cache_is_eventually_written_to_segment() {
     let mut broker = start(dir.path().to_str().unwrap(), &["--weir.tail.shared", "/dev/shm"]);
     let mut client = broker.client();
     client.create("t", 1);
-    // The first record creates the segment and is written immediately.
-    for value in [b"record 1", b"record 2", b"record 3"] {
+    let mut produce = |value: &[u8; 8]| {
         let mut builder = BatchBuilder::default();
         builder.begin(0);
         builder.push(0, None, Some(value), &[]);
         assert_eq!(client.produce("t", 1, builder.finish(Compression::None)).unwrap().0, 0);
+    };
+    let is_in_segment = |value: &[u8; 8]| {
         let inside = |dir| std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
         let has_it = |path| {
-            std::fs::read(path).is_ok_and(|all| all.windows(8).take(4096).any(|at| at == value))
+            std::fs::read(path).is_ok_and(|all| all.windows(8).take(65536).any(|at| at == value))
         };
-        eventually("the record is in a segment", || {
-            inside(dir.path().join("partitions")).flat_map(inside).any(has_it)
-        });
+        inside(dir.path().join("partitions")).flat_map(inside).any(has_it)
+    };
+    // Records go to the journal until the broker has noted that the topic has unsynced ones.
+    eventually("the segment is written", || {
+        produce(b"record 0");
+        is_in_segment(b"record 0")
+    });
+    for value in [b"record 1", b"record 2", b"record 3"] {
+        produce(value);
+        eventually("the record is in a segment", || is_in_segment(value));
     }
     broker.stop();
 }

@@ -154,7 +154,7 @@ async fn all_groups(
     states_filter: Vec<String>,
     failures: &mut Vec<String>,
 ) -> Vec<(ListedGroup, i32)> {
-    let request = ListGroupsRequest { states_filter, types_filter: Vec::new() };
+    let request = ListGroupsRequest { states_filter, ..Default::default() };
     let (responses, missing) = ask_every_broker::<_, ListGroupsResponse>(cluster, &request).await;
     failures.extend(missing);
     let mut found = Vec::new();

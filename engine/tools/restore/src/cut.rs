@@ -8,10 +8,11 @@ use crate::survey::Extent;
 use metadata::topic_settings::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use model::{Topic, TopicPartition};
 use remote_storage::Head;
-use remote_storage::cut::{CutTopics, Evidence};
+use remote_storage::cut::{CutTopics, Evidence, StoredCut};
 use remote_storage::cut_point::CutPoint;
 use remote_storage::failure::Failure;
 use remote_storage::objects::Archive;
+use remote_storage::offset_history::ALWAYS_SETTLED;
 use remote_storage::snapshot_format::OffsetsEntry;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +26,8 @@ pub(super) struct Cut {
     /// The time as of which transactions are restored, in ms since the Unix epoch. `None` with
     /// `--latest`, or for a bucket that only brokers with data format 6 have written.
     pub(super) ms: Option<i64>,
+    /// The time up to which the restored partitions have all their records, if it is known.
+    pub(super) settled_ms: Option<i64>,
     evidence: Evidence,
     /// The partitions that may lack transactions from before `ms`.
     behind: Vec<String>,
@@ -48,7 +51,10 @@ impl Cut {
         let has_transactions =
             source.metadata.topics().any(|(_, one)| one.name == TRANSACTIONS_TOPIC);
         let behind = ms.map_or(Vec::new(), |ms| last.incomplete(&topics, ms, has_transactions));
-        Ok(Self { ms, evidence, behind })
+        let stored_ms = StoredCut::read_to_replace(&source.archive).await?.settled_ms;
+        // The cut also drops the other records that follow a later transaction.
+        let settled_ms = ms.and_then(|ms| evidence.settled_ms(&topics, stored_ms, ms));
+        Ok(Self { ms, settled_ms, evidence, behind })
     }
 
     /// Returns where a partition must end to match the restore point, if that is before the end of
@@ -104,14 +110,17 @@ impl Cut {
                 group: group.clone(),
                 topic_id: topic_id.clone(),
                 partitions: vec![one.offset.clone()],
+                history: vec![(ALWAYS_SETTLED, one.offset.clone())],
             }));
         }
         entries.retain_mut(|entry| {
-            let OffsetsEntry::Committed { group, topic_id, partitions } = entry else {
+            let OffsetsEntry::Committed { group, topic_id, partitions, history } = entry else {
                 return true;
             };
-            partitions.retain(|one| !replaced.contains(&(&*group, &*topic_id, one.partition)));
-            !partitions.is_empty()
+            let is_kept = |partition| !replaced.contains(&(&*group, &*topic_id, partition));
+            partitions.retain(|one| is_kept(one.partition));
+            history.retain(|(_, one)| is_kept(one.partition));
+            !partitions.is_empty() || !history.is_empty()
         });
         entries.extend(added);
         entries

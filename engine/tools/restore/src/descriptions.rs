@@ -110,7 +110,7 @@ impl Metadata {
     fn add(&mut self, mut topic: TopicEntry, defaults: &ClusterEntry) -> String {
         let [before, after] =
             [defaults, &self.cluster].map(|one| defaults_of(&one.static_defaults, one));
-        if topic.is_tiered {
+        if topic.is_tiered && before != after {
             pin(&mut topic.settings, &before, &after);
         }
         let is_predecessor = |other: &TopicEntry| {

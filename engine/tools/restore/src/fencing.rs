@@ -114,7 +114,8 @@ impl<'a> Takeover<'a> {
     /// false if the source cluster has stored a later time meanwhile.
     pub(super) async fn store_cut(&self, cut: &Cut) -> Result<bool, Failure> {
         retry(async || {
-            let stored = StoredCut::read_to_replace(&self.archive).await?;
+            let mut stored = StoredCut::read_to_replace(&self.archive).await?;
+            stored.settled_ms = cut.settled_ms.or(stored.settled_ms);
             if cut.ms.is_some() && stored.ms > cut.ms {
                 return Ok(false);
             }

@@ -18,6 +18,7 @@ mod repair;
 mod repair_partition;
 mod report;
 mod run;
+mod share_groups;
 mod source;
 mod survey;
 mod target;

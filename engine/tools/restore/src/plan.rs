@@ -2,6 +2,7 @@
 
 use crate::pinning::{defaults_of, pin};
 use crate::report::{Loss, RestoreReport};
+use crate::share_groups::share_groups;
 use crate::survey::Survey;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,6 +13,7 @@ use metadata::standalone::StoredRecords;
 use metadata::topic_settings::TIERED;
 use model::{LeaderEpoch, Topic, TopicId};
 use remote_storage::snapshot_format::{ClusterEntry, MetadataEntry};
+use remote_storage::topics::Snapshot;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::directory::catalog::Catalog;
@@ -49,6 +51,7 @@ impl Plan {
         let mut dropped = Vec::new();
         plan.add_topics(survey, configured, report);
         plan.catalog.topics.extend(survey.offsets_topic.clone());
+        plan.catalog.topics.extend(survey.share_states_topic.clone());
         for Topic { name, settings, .. } in &mut plan.catalog.topics {
             // The throttles of a reassignment name brokers that no longer exist.
             settings.retain(|setting, _| !setting.ends_with(".replication.throttled.replicas"));
@@ -72,6 +75,7 @@ impl Plan {
                 MetadataEntry::Cluster(_) | MetadataEntry::Topic(_) => {}
             }
         }
+        plan.restart_share_groups(survey, report);
         let mut defaults = survey.cluster.dynamic_defaults.clone();
         keep_valid(RESOURCE_BROKER, "all brokers", &mut defaults, &mut dropped);
         stored.on_brokers.insert(String::new(), defaults);
@@ -85,10 +89,29 @@ impl Plan {
         let message = "This release does not accept these settings.";
         report.not_restored.extend(Loss::of("settings", message, dropped));
         let message = "The source broker's configuration had other topic defaults. Add these \
-                       settings to keep them.";
+                       settings to keep them for new topics.";
         let differing = differing_defaults(&survey.cluster, configured);
         report.changed.extend(Loss::of("static_defaults", message, differing));
         Ok(plan)
+    }
+
+    /// Has the share groups without saved start offsets begin at the first record, because their
+    /// default would skip their backlog.
+    fn restart_share_groups(&mut self, survey: &Survey, report: &mut RestoreReport) {
+        let mut names = Vec::new();
+        for (_, snapshot) in &survey.offsets {
+            let Snapshot::Intact(_, entries) = snapshot else { continue };
+            for (name, offsets) in share_groups(entries) {
+                if offsets.is_empty() || survey.share_states_topic.is_none() {
+                    let settings = self.catalog.groups.entry(name.to_owned()).or_default();
+                    settings.insert("share.auto.offset.reset".to_owned(), "earliest".to_owned());
+                    names.push(name.to_owned());
+                }
+            }
+        }
+        let message = "The bucket has no start offsets of these share groups, so they now have \
+                       share.auto.offset.reset=earliest, and get every record again.";
+        report.not_restored.extend(Loss::of("share_groups", message, names));
     }
 
     fn add_topics(
@@ -114,16 +137,16 @@ impl Plan {
             if is_tiered {
                 self.tiered.insert(topic.id);
                 topic.settings.insert(TIERED.to_owned(), "true".to_owned());
-                let values = pin(&mut topic.settings, &before, &after);
-                pinned.extend(values.iter().map(|value| format!("{}: {value}", topic.name)));
             }
+            let values = pin(&mut topic.settings, &before, &after);
+            pinned.extend(values.iter().map(|value| format!("{}: {value}", topic.name)));
             self.catalog.topics.push(topic);
         }
         let message = "These topics were tiered or got more partitions after the snapshot, and \
                        are restored as the bucket shows them.";
         report.changed.extend(Loss::of("topics_newer_than_snapshot", message, adjusted));
         let message = "These values were defaults of the source broker. They are now set on the \
-                       topics, so that this broker's defaults delete no records.";
+                       topics, so that this broker's defaults do not replace them.";
         report.changed.extend(Loss::of("pinned_settings", message, pinned));
     }
 }
@@ -188,9 +211,9 @@ mod tests {
         survey.extents.insert(TopicPartition { topic_id, partition: PartitionIndex(2) }, extent);
         let mut report = RestoreReport::default();
         let plan = Plan::of(&survey, &SettingValues::new(), &mut report).unwrap();
-        let settings = SettingValues::from([(TIERED.to_owned(), "true".to_owned())]);
         let topic = &plan.catalog.topics[0];
-        assert_eq!((topic.partitions, &topic.settings), (3, &settings));
+        assert_eq!((topic.partitions, &*topic.settings[TIERED]), (3, "true"));
+        assert_eq!(topic.settings["retention.ms"], "604800000");
         assert_eq!(plan.epoch, LeaderEpoch(1040));
         assert_eq!(report.not_restored[0].names, ["topic t: no.such.setting"]);
         survey.cluster.leader_epoch = i32::MAX;

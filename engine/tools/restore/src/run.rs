@@ -3,7 +3,7 @@
 
 use crate::cut::Cut;
 use crate::fencing::Takeover;
-use crate::group_offsets::{self, Coordinator};
+use crate::group_offsets::{self, Coordinator, Restored};
 use crate::liveness;
 use crate::plan::Plan;
 use crate::report::{Loss, RestoreReport, RestoredPartition};
@@ -18,7 +18,7 @@ use remote_storage::commit_history::CommitHistory;
 use remote_storage::concurrent::for_each;
 use remote_storage::cut::history_key;
 use remote_storage::failure::Failure;
-use remote_storage::holdings::{dropped_key, restore_key};
+use remote_storage::holdings::restore_key;
 use remote_storage::snapshot_format::{ClusterEntry, MetadataEntry};
 use remote_storage::snapshot_slot::{metadata_key, offsets_key};
 use runtime::clock;
@@ -217,12 +217,9 @@ async fn execute(
     let ranges = extents.iter().map(|(id, extent)| (id.to_string(), extent.start.0, extent.end.0));
     let (key, ranges) = (restore_key(layout, report.generation), Vec::from_iter(ranges));
     takeover.replace_snapshot(&key, clock::unix_ms(), &ranges).await?;
-    let dropped = extents.iter().filter(|(_, extent)| extent.after_cut > 0);
-    let dropped = dropped.map(|(id, one)| (id.to_string(), one.end.0, one.end.0 + one.after_cut));
-    let (key, dropped) = (dropped_key(layout, report.generation), Vec::from_iter(dropped));
-    takeover.replace_snapshot(&key, clock::unix_ms(), &dropped).await?;
     let extents: Extents = extents.into_iter().filter(|(id, _)| is_tiered(id)).collect();
-    let coordinators = describe((source, survey, &cut), &plan, &extents, report);
+    let Restored { coordinators, share_states } =
+        describe((source, survey, &cut), &plan, &extents, report);
     // New records reuse lost offsets, so a later restore must not find the old group offsets.
     for_each(coordinators, CONCURRENCY, async |coordinator: Coordinator| {
         let Coordinator { id, records, entries, taken_ms } = coordinator;
@@ -232,6 +229,9 @@ async fn execute(
         Ok(target.write_log(id, &records, plan.epoch).await?)
     })
     .await?;
+    for (id, records) in share_states {
+        target.write_log(id, &records, plan.epoch).await?;
+    }
     takeover.confirm().await?;
     Ok(target.finish(plan.catalog, plan.epoch).await?)
 }
@@ -242,7 +242,7 @@ fn describe(
     plan: &Plan,
     extents: &Extents,
     report: &mut RestoreReport,
-) -> Vec<Coordinator> {
+) -> Restored {
     let (mut empty, mut aborted, absent) = (Vec::new(), Vec::new(), Extent::default());
     for topic in plan.catalog.topics.iter().filter(|topic| !is_internal(&topic.name)) {
         let tiered = plan.tiered.contains(&topic.id);

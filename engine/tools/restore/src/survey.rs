@@ -4,7 +4,7 @@ use crate::descriptions::add_topic;
 use crate::examination::text_of;
 use crate::source::Source;
 use broker::offline;
-use metadata::topic_settings::{OFFSETS_TOPIC, is_internal};
+use metadata::topic_settings::{OFFSETS_TOPIC, SHARE_STATES_TOPIC, is_internal};
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::{Offset, Topic, TopicId, TopicName, TopicPartition};
 use object_store::ErrorKind;
@@ -68,6 +68,7 @@ pub(super) struct Survey {
     /// The offset range in the bucket of each partition of `topics` that has a key prefix there.
     pub(super) extents: BTreeMap<TopicPartition, Extent>,
     pub(super) offsets_topic: Option<Topic>,
+    pub(super) share_states_topic: Option<Topic>,
     /// The snapshot of the committed offsets for each partition of `__consumer_offsets`.
     pub(super) offsets: Vec<(TopicPartition, Snapshot<OffsetsEntry>)>,
     /// The names of the topics that were deleted after the snapshot.
@@ -208,6 +209,8 @@ impl Survey {
                 let is_wanted = !skipped.contains(&one.name);
                 if is_wanted && one.name == OFFSETS_TOPIC {
                     survey.offsets_topic = Some(topic);
+                } else if is_wanted && one.name == SHARE_STATES_TOPIC {
+                    survey.share_states_topic = Some(topic);
                 } else if is_wanted && !is_internal(&one.name) {
                     survey.topics.push(SurveyedTopic { topic, is_tiered: one.is_tiered });
                 }

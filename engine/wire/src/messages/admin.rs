@@ -184,6 +184,9 @@ message! {
         scram_mechanism: i8 = 0, 2.. in 10_011,
         // Only with `with_health`, from a broker in a cluster.
         broker_id: i32 = -1, 2.. in 10_012,
+        // Only with `with_health`: one text for each finding.
+        undecided_transactions: Vec<String> = Vec::<String>::new(), 2.. in 10_013,
+        conflicting_defaults: Vec<String> = Vec::<String>::new(), 2.. in 10_014,
     }
 }
 message! {
@@ -203,6 +206,8 @@ message! {
         acl_host: String = String::new(), _,
         // Why the peer, if it is only a controller, refuses a changed TLS file.
         tls_failure: String = String::new(), _,
+        // Whether the peer is one of several voters, but its configuration names no other.
+        names_no_controller: bool = false, 0.. in 10_000,
     }
 }
 message! {
@@ -460,18 +465,18 @@ message! {
     }
 }
 message! {
-    /// A transaction whose marker a partition's leader may have lost. With `may_fence`, the
-    /// coordinator fences the producer and aborts the transaction if its decision is lost too.
+    /// A transaction whose marker a partition's leader may have lost. With `is_likely`, the
+    /// leader knows that its log has lost records. With `must_fence`, it has found no decision, and
+    /// the coordinator retires the producer ID.
     DoubtedTransaction {
         topic: String = String::new(), _,
         partition_index: i32 = 0, _,
         producer_id: i64 = -1, _,
         producer_epoch: i16 = -1, _,
         previous_marker_ms: i64 = -1, _,
-        earliest_ms: i64 = -1, _,
-        latest_ms: i64 = i64::MAX, _,
         last_batch_ms: i64 = -1, _,
-        may_fence: bool = false, _,
+        is_likely: bool = false, _,
+        must_fence: bool = false, _,
     }
 }
 message! {
@@ -492,7 +497,7 @@ message! {
         duration_filter: i64 = -1, 1..,
         transactional_id_pattern: Option<String> = None, 2..,
         // An extension of Weir, which other coordinators ignore.
-        doubted: Vec<DoubtedTransaction> = Vec::new(), 0.. in 10_000,
+        doubted: Vec<DoubtedTransaction> = Vec::new(), 0.. in 10_001,
     }
 }
 message! {
@@ -510,7 +515,9 @@ message! {
         error_code: i16 = 0, _,
         unknown_state_filters: Vec<String> = Vec::new(), _,
         transaction_states: Vec<ListedTransaction> = Vec::new(), _,
-        outcomes: Vec<TransactionOutcome> = Vec::new(), 0.. in 10_000,
+        // Only for `doubted`. `searched` lists partitions of `__transaction_state`.
+        outcomes: Vec<TransactionOutcome> = Vec::new(), 0.. in 10_001,
+        searched: Option<Vec<i32>> = None, 0.. in 10_002,
     }
 }
 

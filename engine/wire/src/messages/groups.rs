@@ -289,6 +289,27 @@ message! {
     ListGroupsRequest of ListGroups {
         states_filter: Vec<String> = Vec::new(), 4..,
         types_filter: Vec<String> = Vec::new(), 5..,
+        // An extension of Weir, which other coordinators ignore.
+        rewinds: Vec<Rewind> = Vec::new(), 3.. in 10_000,
+    }
+}
+message! {
+    /// Asks the coordinator of one partition of `__consumer_offsets` or `__share_group_state` to move
+    /// its groups back to the ends of logs that may have lost records.
+    Rewind {
+        is_of_share_groups: bool = false, _,
+        coordinator_partition: i32 = 0, _,
+        logs: Vec<ShortenedLog> = Vec::new(), _,
+    }
+}
+message! {
+    /// The offsets that a log had when it began to reuse later ones.
+    ShortenedLog {
+        topic: String = String::new(), _,
+        topic_id: TopicId = TopicId::ZERO, _,
+        partition_index: i32 = 0, _,
+        start_offset: i64 = 0, _,
+        end_offset: i64 = 0, _,
     }
 }
 message! {
@@ -306,6 +327,8 @@ message! {
         throttle_time_ms: i32 = 0, 1..,
         error_code: i16 = 0, _,
         groups: Vec<ListedGroup> = Vec::new(), _,
+        // The error code of each of the `rewinds`.
+        rewound: Vec<i16> = Vec::new(), 3.. in 10_000,
     }
 }
 

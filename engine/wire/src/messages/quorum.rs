@@ -49,6 +49,8 @@ message! {
         cluster_id: Option<String> = None, _,
         voter_id: i32 = -1, 1..,
         topics: Vec<VoteTopic> = Vec::new(), _,
+        // An extension of Weir, with which the addressee can call the candidate back.
+        candidate_endpoints: Vec<ControllerListener> = Vec::new(), 0.. in 10_000,
     }
 }
 message! {

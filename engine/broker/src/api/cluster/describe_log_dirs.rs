@@ -122,6 +122,8 @@ async fn add_health(
     }
     response.has_store = held.node().tiers();
     response.tiering_pause = held.tiering_stalls().await;
+    response.undecided_transactions = held.undecided_transactions().await;
+    response.conflicting_defaults = held.node().conflicting_defaults(image);
     let scrubbed = held.node().scrub.state();
     if let Some(interval) = held.node().config.scrub_interval {
         response.scrub_age_ms = scrubbed.as_ref().map_or(-1, scrub_status::age_ms);

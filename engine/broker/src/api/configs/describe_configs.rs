@@ -13,6 +13,7 @@ use metadata::alterations::{
     RESOURCE_TOPIC,
 };
 use metadata::client_metrics::SUBSCRIPTION_SETTINGS;
+use metadata::deletion_rules::{self, WEIR_VERSION};
 use metadata::effective_config::{EffectiveConfig, SettingValues, Source, Value};
 use metadata::group_settings::GROUP_SETTINGS;
 use metadata::topic_settings::{TOPIC_SETTINGS, TopicSetting};
@@ -90,7 +91,17 @@ pub(crate) async fn handle(
 /// An unknown resource type needs no permission, because it is refused as invalid.
 fn authorize(authorizer: &Authorizer, resource: &DescribeConfigsResource) -> Result<(), ErrorCode> {
     let (operation, name) = (Operation::DescribeConfigs, &*resource.resource_name);
+    let is_compared = |key: &String| deletion_rules::broker_names().any(|name| name == key);
+    let keys = resource.configuration_keys.as_deref().unwrap_or_default();
     match resource.resource_type {
+        // The brokers compare these defaults with each other.
+        RESOURCE_BROKER
+            if !keys.is_empty()
+                && keys.iter().all(is_compared)
+                && authorizer.may_on_cluster(Operation::ClusterAction) =>
+        {
+            Ok(())
+        }
         RESOURCE_TOPIC => authorizer.topic(operation, name),
         RESOURCE_GROUP => authorizer.group(operation, name),
         RESOURCE_BROKER | RESOURCE_BROKER_LOGGER | RESOURCE_CLIENT_METRICS => {
@@ -100,13 +111,12 @@ fn authorize(authorizer: &Authorizer, resource: &DescribeConfigsResource) -> Res
     }
 }
 
-/// The read-only entry by which loadgen identifies Weir. It is not a setting, so a broker returns
+/// The read-only entry by which loadgen and other brokers identify Weir. It is not a setting, so a broker returns
 /// it only to a request that names it.
 fn version(resource: &DescribeConfigsResource) -> Option<DescribeConfigsEntry> {
-    const NAME: &str = "weir.version";
-    let is_named = resource.configuration_keys.iter().flatten().any(|key| key == NAME);
+    let is_named = resource.configuration_keys.iter().flatten().any(|key| key == WEIR_VERSION);
     (is_named && resource.resource_type == RESOURCE_BROKER).then(|| DescribeConfigsEntry {
-        name: NAME.to_owned(),
+        name: WEIR_VERSION.to_owned(),
         value: Some(env!("CARGO_PKG_VERSION").to_owned()),
         read_only: true,
         config_source: Source::Default.code(),
@@ -143,7 +153,7 @@ fn topic(topics: Topics<'_>, name: &str, shown: Included) -> Described {
     let Some(topic) = image.topic(name) else {
         return Err((ErrorCode::UnknownTopicOrPartition, "The topic does not exist."));
     };
-    let on_broker = image.on_broker(topics.on_broker());
+    let on_broker = &topics.node().with_peer_defaults(image.on_broker(topics.on_broker()), &image);
     let source = |value: &Value| match image.dynamic.get(value.name) {
         Some(set) if value.source == Source::Broker => broker_settings::source_of(set),
         _ => value.source.code(),

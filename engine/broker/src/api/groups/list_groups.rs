@@ -14,6 +14,13 @@ pub(crate) async fn handle(
 ) -> Result<ListGroupsResponse, WireError> {
     let body = read::<ListGroupsRequest>(request)?;
     let mut response = ListGroupsResponse::default();
+    if !body.rewinds.is_empty() {
+        match groups.authorizer(request).cluster(Operation::ClusterAction) {
+            Ok(()) => response.rewound = Box::pin(groups.rewind(body.rewinds)).await,
+            Err(error) => response.error_code = error.code(),
+        }
+        return Ok(response);
+    }
     for listed in groups.step_all(move |_, coordinator, _| coordinator.list(&body)).await {
         match listed {
             Ok(groups) => {

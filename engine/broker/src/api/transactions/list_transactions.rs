@@ -20,7 +20,7 @@ pub(crate) async fn handle(
     let mut response = ListTransactionsResponse::default();
     if !body.doubted.is_empty() {
         match transactions.authorizer(request).cluster(Operation::ClusterAction) {
-            Ok(()) => response.outcomes = Box::pin(transactions.outcomes(body.doubted)).await,
+            Ok(()) => response = Box::pin(transactions.outcomes(body.doubted)).await,
             Err(error) => response.error_code = error.code(),
         }
         return Ok(response);

@@ -25,13 +25,14 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<WriteTxnMarkersResponse, WireError> {
     let body = read::<WriteTxnMarkersRequest>(request)?;
-    let image = &partitions.image();
+    let (image, is_from_client) = (&partitions.image(), !is_from_broker(partitions, request));
     let unanswered = |marker: &WritableTxnMarker| vec![TopicErrors::default(); marker.topics.len()];
     let mut markers: Vec<_> = body.markers.iter().map(unanswered).collect();
     let (mut begun, mut slice) = (Vec::new(), Slice::begin());
     for (marker, results) in body.markers.iter().zip(&mut markers) {
         for (topic, reported) in marker.topics.iter().zip(results) {
-            begun.push(async move { *reported = mark(partitions, image, marker, topic).await });
+            let marked = mark(partitions, image, marker, topic, is_from_client);
+            begun.push(async move { *reported = marked.await });
             if begun.len() == CONCURRENT_TOPICS {
                 runtime::all(std::mem::take(&mut begun)).await;
                 slice.yield_if_over().await;
@@ -42,7 +43,6 @@ pub(crate) async fn handle(
     // Kafka's coordinator may list a producer twice, but reads only its last result. The results
     // are therefore merged by producer.
     let mut by_producer: BTreeMap<i64, Vec<TopicErrors>> = BTreeMap::new();
-    let is_from_client = !is_from_broker(partitions, request);
     for (marker, results) in body.markers.iter().zip(markers) {
         results.iter().filter(|_| is_from_client).for_each(|topic| log(request, marker, topic));
         by_producer.entry(marker.producer_id).or_default().extend(results);
@@ -70,6 +70,7 @@ async fn mark(
     image: &MetadataImage,
     requested: &WritableTxnMarker,
     topic: &WritableTxnMarkerTopic,
+    is_from_client: bool,
 ) -> TopicErrors {
     let marker = Marker {
         producer: Producer {
@@ -83,8 +84,8 @@ async fn mark(
     let marker = (marker, decided_ms.unwrap_or_else(runtime::clock::unix_ms));
     let known = |index: &i32| image.topic(&topic.name)?.partition(*index);
     let found: Vec<_> = topic.partition_indexes.iter().filter_map(known).collect();
-    let mut results =
-        partitions.write_markers(marker, requested.transaction_version, found).await.into_iter();
+    let sender = (requested.transaction_version, is_from_client);
+    let mut results = partitions.write_markers(marker, sender, found).await.into_iter();
     let one = |index: &i32| {
         let result = match known(index) {
             Some(_) => results.next().expect("each known partition has a result"),

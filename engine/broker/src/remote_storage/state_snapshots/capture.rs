@@ -1,24 +1,18 @@
-//! Copies the cluster metadata and the committed offsets of a running broker into snapshot content.
+//! Copies the cluster metadata of a running broker into snapshot content.
 
-use crate::coordinators::groups::GroupLog;
 use crate::shard::producer_ids::first_of;
 use crate::shard::shard::Shard;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use coordinator::GroupCoordinator;
 use metadata::alterations::{RESOURCE_BROKER, setting_of};
 use metadata::effective_config::SettingValues;
 use metadata::image::MetadataImage;
 use metadata::topic_settings::TOPIC_SETTINGS;
-use model::{LeaderEpoch, TopicPartition};
-use remote_storage::snapshot_format::{
-    ClusterEntry, CommittedOffset, MetadataEntry, OffsetsEntry, Stamp, TopicEntry, put_entry,
-};
+use model::LeaderEpoch;
+use remote_storage::snapshot_format::{ClusterEntry, MetadataEntry, Stamp, TopicEntry, put_entry};
 use runtime::Slice;
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use wire::messages::{ListGroupsRequest, OffsetFetchPartitionResponse};
 use wire::metadata_records::MetadataRecord;
 
 /// The content of a snapshot, and a stamp that says how recent it is. The uploader adds the
@@ -42,7 +36,9 @@ pub(super) fn stamp_of(shard: &Shard, image: &MetadataImage) -> Stamp {
 pub(super) fn defaults(shard: &Shard, image: &MetadataImage) -> ClusterEntry {
     ClusterEntry {
         dynamic_defaults: dynamic_defaults(image, shard.node.is_in_cluster()),
-        static_defaults: static_defaults(&shard.node.config.set),
+        static_defaults: static_defaults(
+            &shard.node.with_peer_defaults(&shard.node.config.set, image),
+        ),
         ..ClusterEntry::default()
     }
 }
@@ -114,50 +110,4 @@ fn dynamic_defaults(image: &MetadataImage, is_member: bool) -> SettingValues {
 fn static_defaults(configured: &SettingValues) -> SettingValues {
     let names = TOPIC_SETTINGS.iter().filter_map(|setting| setting.from_broker);
     names.filter_map(|name| Some((name.to_owned(), configured.get(name)?.clone()))).collect()
-}
-
-/// Copies the offsets of a partition of `__consumer_offsets`, on the shard that owns it. Returns
-/// `None` unless this broker leads the partition, has loaded it, and has committed all it copied.
-pub(super) async fn offsets(shard: Rc<Shard>, id: TopicPartition) -> Option<Captured> {
-    let log = shard.coordinator::<GroupLog>(id)?;
-    log.until_loaded(&shard).await.ok()?;
-    let (failures, stamp) = {
-        let leader = log.hosted().leader.borrow();
-        let (epoch, offset) = (leader.epoch().0, leader.log_end().0);
-        let stamp = Stamp { generation: 0, is_cluster: shard.node.is_in_cluster(), epoch, offset };
-        (log.hosted().failures(), stamp)
-    };
-    let (mut content, mut slice) = (Vec::new(), Slice::begin());
-    for listed in log.peek(|groups| groups.list(&ListGroupsRequest::default())) {
-        if listed.group_type == "share" {
-            put_entry(&mut content, &OffsetsEntry::ShareGroup(listed.group_id));
-        } else {
-            log.peek(|groups| put_group(&mut content, groups, &listed.group_id, &shard.image()));
-        }
-        slice.yield_if_over().await;
-    }
-    // The coordinator's state includes offset commits that are not durable yet. Running an empty
-    // operation on its log waits until they are.
-    log.run(&shard, |_, _, _| ()).await.ok()?;
-    (log.hosted().failures() == failures).then_some(Captured { stamp, content })
-}
-
-fn put_group(content: &mut Vec<u8>, groups: &GroupCoordinator, id: &str, image: &MetadataImage) {
-    let committed = |one: OffsetFetchPartitionResponse| {
-        Some(CommittedOffset {
-            partition: one.partition_index,
-            offset: one.committed_offset?,
-            leader_epoch: one.committed_leader_epoch.map(|epoch| epoch.0),
-            metadata: one.metadata.unwrap_or_default(),
-        })
-    };
-    for offsets in groups.fetch(id, None, false) {
-        let Some(topic) = image.topic(&offsets.name) else { continue };
-        let entry = OffsetsEntry::Committed {
-            group: id.to_owned(),
-            topic_id: topic.id.to_string(),
-            partitions: offsets.partitions.into_iter().filter_map(committed).collect(),
-        };
-        put_entry(content, &entry);
-    }
 }

@@ -6,5 +6,7 @@
 mod capture;
 mod commits;
 mod descriptions;
+mod positions;
 mod progress;
 pub(crate) mod upload;
+mod upload_times;

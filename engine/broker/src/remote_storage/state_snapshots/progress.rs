@@ -7,6 +7,7 @@
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::log_walk::walk;
 use crate::partitions::remote_log::{PendingCommits, Stall};
+use crate::remote_storage::state_snapshots::upload_times::{Sample, UploadTimes};
 use crate::shard::shard::Shard;
 use config::logging::warning_of;
 use metadata::image::TopicImage;
@@ -32,6 +33,8 @@ use std::sync::atomic::Ordering::Relaxed;
 const QUESTION_INTERVALS: u32 = 2;
 
 type Partitions = BTreeMap<TopicPartition, Progress>;
+/// A leader's progress, if it can determine that, and the sample of its log.
+type Sampled = BTreeMap<TopicPartition, (Option<Progress>, Sample)>;
 type StoredCommits = BTreeMap<TopicPartition, (Offset, i64)>;
 
 #[derive(Default)]
@@ -41,6 +44,7 @@ struct Publisher {
     /// partition that it no longer leads stays until the restore point (the time as of which a
     /// restore keeps transactions) has passed that partition's published time.
     published: Option<Partitions>,
+    times: UploadTimes,
     answer: String,
     ask_at: Nanos,
     publish_at: Nanos,
@@ -65,6 +69,7 @@ pub(super) async fn publish_periodically(shard: Rc<Shard>) {
 impl Publisher {
     async fn round(&mut self, shard: &Rc<Shard>) -> Result<(), Failure> {
         let config = &shard.node.config.remote;
+        self.times.on_topics(&shard.image());
         let (archive, is_paused) = match shard.remote.exclusive().await {
             Err(Failure::Foreign(_)) => (shard.remote.despite_pause().await?, true),
             archive => (archive?, false),
@@ -124,14 +129,25 @@ impl Publisher {
                 .is_some_and(|it| it.leader == shard.node.id())
         };
         next.retain(|id, known| known.complete_ms > cut_ms || leads(id));
-        for (id, progress) in sampled {
+        let uploaded = sampled.iter().map(|(id, (_, sample))| (*id, self.times.add(*id, *sample)));
+        let uploaded = BTreeMap::from_iter(uploaded);
+        self.times.end_round(&image, leads);
+        for (id, (progress, _)) in sampled {
+            let Some(progress) = progress else { continue };
             let start = |one: &Progress| one.head.map_or(0, |(start, _)| start);
             is_new |= next.get(&id).is_none_or(|known| {
                 known.end != progress.end || deletes_early(shard) && start(known) < start(&progress)
             });
             let known = next.entry(id).or_insert(progress);
             let complete_ms = progress.complete_ms.max(known.complete_ms);
-            *known = Progress { complete_ms, head: progress.head.or(known.head), ..progress };
+            let (head, uploaded_ms) =
+                (progress.head.or(known.head), uploaded[&id].max(known.uploaded_ms));
+            *known = Progress { complete_ms, head, uploaded_ms, ..progress };
+        }
+        // The times that a round without a write has found must reach the next write.
+        let published = self.published.get_or_insert_default();
+        for (id, known) in published.iter_mut() {
+            known.uploaded_ms = known.uploaded_ms.max(uploaded.get(id).copied().flatten());
         }
         if !is_new {
             return Ok(());
@@ -195,7 +211,7 @@ async fn advance_cut(shard: &Shard, archive: &Archive) -> Result<(), Failure> {
         Some(_) => Evidence::read(archive, archive.generation).await?,
         None => Evidence::default(),
     };
-    let stored = StoredCut::read_to_replace(archive).await?;
+    let mut stored = StoredCut::read_to_replace(archive).await?;
     // A lost restore point is recomputed once the published progress covers every partition.
     let mut cut_ms = stored.ms.unwrap_or_else(|| shard.node.remote.cut_ms.load(Relaxed));
     if let Some(as_of_ms) = as_of_ms {
@@ -203,12 +219,15 @@ async fn advance_cut(shard: &Shard, archive: &Archive) -> Result<(), Failure> {
         let topics =
             topics.map(|topic| (topic.name.to_string(), (topic.id, topic.count()))).collect();
         let latest_ms = evidence.latest_cut(&topics, cut_ms, as_of_ms);
-        if latest_ms > cut_ms {
+        let settled_ms = evidence.settled_ms(&topics, stored.settled_ms, as_of_ms);
+        if latest_ms > cut_ms || settled_ms > stored.settled_ms {
+            stored.settled_ms = settled_ms.max(stored.settled_ms);
             stored.replace(archive, latest_ms, true).await?;
             cut_ms = latest_ms;
         }
     }
     shard.node.remote.cut_ms.fetch_max(cut_ms, Relaxed);
+    shard.node.remote.settled_ms.store(stored.settled_ms.unwrap_or(0).min(cut_ms), Relaxed);
     Ok(())
 }
 
@@ -223,9 +242,9 @@ fn decided_after_ms(shard: &Shard) -> Option<i64> {
     Some(shard.node.metadata_as_of_ms()? - skew_ms(shard) - 1)
 }
 
-async fn sample(shard: &Rc<Shard>) -> Partitions {
+async fn sample(shard: &Rc<Shard>) -> Sampled {
     let (stored, mut all) =
-        (Arc::new(shard.remote.stored_commits.borrow().clone()), Partitions::new());
+        (Arc::new(shard.remote.stored_commits.borrow().clone()), Sampled::new());
     for to in 0..shard.mailbox.shards() {
         let stored = Arc::clone(&stored);
         all.extend(shard.call(to, move |owner| sample_shard(owner, stored)).await);
@@ -233,8 +252,8 @@ async fn sample(shard: &Rc<Shard>) -> Partitions {
     all
 }
 
-async fn sample_shard(shard: Rc<Shard>, stored: Arc<StoredCommits>) -> Partitions {
-    let (mut all, mut slice) = (Partitions::new(), Slice::begin());
+async fn sample_shard(shard: Rc<Shard>, stored: Arc<StoredCommits>) -> Sampled {
+    let (mut all, mut slice) = (Sampled::new(), Slice::begin());
     let Some(until_ms) = decided_after_ms(&shard) else { return all };
     let image = shard.image();
     let has_transactions = image.topic(TRANSACTIONS_TOPIC).is_some();
@@ -250,24 +269,30 @@ async fn sample_shard(shard: Rc<Shard>, stored: Arc<StoredCommits>) -> Partition
         let (rules, is_offsets) = (&topic.tiering, topic.name == OFFSETS_TOPIC);
         let head = trusted_head(&hosted).filter(|head| head.sequence > 0);
         let head = head.map(|head| (head.start.0, head.end.0));
+        let log_end = hosted.log.log_end();
+        // No restore can wait for a topic whose uploads are off.
+        let end = if rules.copies { uploaded_end(&hosted) } else { Some(log_end) };
+        let sample =
+            Sample { ms: until_ms, log_end, uploaded_end: end.unwrap_or(hosted.log_start()) };
+        let progress =
+            Progress { complete_ms: until_ms, end: -1, log_end: -1, head, ..Progress::default() };
         // A topic whose uploads are off or delayed must not hold back the others' restore point.
         if !has_transactions || !is_offsets && (!rules.copies || rules.copy_lag.is_some()) {
-            all.insert(
-                hosted.id,
-                Progress { complete_ms: until_ms, end: -1, log_end: -1, head, has_history: false },
-            );
+            all.insert(hosted.id, (Some(progress), sample));
             continue;
         }
+        all.insert(hosted.id, (None, sample));
         let uploaded = match is_offsets {
             true => stored.get(&hosted.id).copied(),
-            false => uploaded_end(&hosted).map(|end| (end, end.0)),
+            false => end.map(|end| (end, end.0)),
         };
         let Some((from, end)) = uploaded else { continue };
         if let Some(earliest_ms) = earliest_decision(&shard, &hosted, from).await {
             let complete_ms = until_ms.min(earliest_ms.saturating_sub(1));
             let log_end = if is_offsets { end } else { hosted.log.log_end().0 };
             let has_history = is_offsets && end > 0;
-            all.insert(hosted.id, Progress { complete_ms, end, log_end, head, has_history });
+            let progress = Progress { complete_ms, end, log_end, has_history, ..progress };
+            all.insert(hosted.id, (Some(progress), sample));
         }
     }
     all

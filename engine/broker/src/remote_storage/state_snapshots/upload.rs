@@ -6,15 +6,16 @@
 use crate::remote_storage::state_snapshots::capture::{self, Captured};
 use crate::remote_storage::state_snapshots::commits::Commits;
 use crate::remote_storage::state_snapshots::descriptions::Descriptions;
+use crate::remote_storage::state_snapshots::positions::{self, Histories};
 use crate::remote_storage::state_snapshots::progress;
 use crate::shard::shard::Shard;
 use config::logging::warning_of;
 use metadata::topic_settings::OFFSETS_TOPIC;
 use model::TopicPartition;
-use remote_storage::failure::Failure;
+use remote_storage::failure::{Failure, unless_lost};
 use remote_storage::objects::Archive;
 use remote_storage::snapshot_format::Stamp;
-use remote_storage::snapshot_slot::{Slot, metadata_key, offsets_key};
+use remote_storage::snapshot_slot::{Slot, metadata_key, offsets_key, read_entries};
 use runtime::clock::{self, Nanos};
 use runtime::{spawn, timer};
 use std::collections::BTreeMap;
@@ -125,6 +126,8 @@ struct Offsets {
     slot: Slot,
     due_at: Nanos,
     commits: Commits,
+    /// The histories of the offsets, once they were read from the bucket.
+    histories: Option<Histories>,
     has_failed: bool,
 }
 
@@ -174,13 +177,22 @@ async fn upload_partition(
         return offsets.commits.upload(shard, id, false).await;
     }
     let archive = shard.remote.exclusive().await?;
-    let captured = shard.call(shard.owner_of(id), move |owner| capture::offsets(owner, id)).await;
-    let Some(captured) = captured else { return Ok(false) };
+    let key = offsets_key(&archive.layout, id);
+    let before = match offsets.histories.take() {
+        Some(histories) => histories,
+        None => match unless_lost(read_entries(&archive.bucket, &key).await)?.flatten() {
+            Some((header, entries, _)) => positions::histories_of(&header, entries),
+            None => Histories::new(),
+        },
+    };
+    let capture = move |owner| positions::capture(owner, id, before);
+    let Some((captured, after)) = shard.call(shard.owner_of(id), capture).await else {
+        return Ok(false);
+    };
+    offsets.histories = Some(after);
     // Upload the history first: a restore can roll back only the offset commits that it lists.
     if !offsets.commits.upload(shard, id, true).await? {
         return Ok(false);
     }
-    write(&archive, &mut offsets.slot, &offsets_key(&archive.layout, id), captured)
-        .await
-        .map(|()| true)
+    write(&archive, &mut offsets.slot, &key, captured).await.map(|()| true)
 }

@@ -9,6 +9,7 @@ mod lagging;
 mod requests;
 mod responses;
 mod through_bucket;
+mod tombstones;
 mod truncation;
 
 use crate::cluster::peers;

@@ -85,8 +85,10 @@ impl ReplicaFetcher {
                 ErrorCode::None if RecordBatch::is_of_old_format(part.records) => {
                     self.on_error(one, ErrorCode::UnsupportedForMessageFormat);
                 }
+                ErrorCode::None if !self.may_continue(one, part).await => self.back_off(one.id),
                 ErrorCode::None => {
                     let taken = self.append_fetched(one, part).await;
+                    self.note_currency(one, now.end, part);
                     self.on_appended(one, part);
                     self.unsynced.extend(taken);
                     self.set_aside_if_lagging(one);

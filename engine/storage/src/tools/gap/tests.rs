@@ -18,13 +18,7 @@ impl History {
         let (mut history, mut builder) = (Self::default(), BatchBuilder::default());
         let mut note = |producer, decision, is_included: bool| {
             let partitions = Vec::from_iter(is_included.then(|| ("a".to_owned(), 0)));
-            history.states.push(StateRecord {
-                producer,
-                decision,
-                started_ms: -1,
-                bumps_epoch,
-                partitions,
-            });
+            history.states.push(StateRecord { producer, decision, bumps_epoch, partitions });
         };
         let mut all = [0, 1, 2].map(|id| (Producer { id: ProducerId(id), epoch: 0 }, 0, false));
         all.iter().for_each(|(producer, ..)| note(*producer, None, false));
@@ -109,7 +103,7 @@ fn repair_of_many_gaps_keeps_each_outcome_or_reports_it() {
         let mut second = first.decided(&searches);
         let (repaired, truth) =
             (history.pass(&mut second, &is_lost), outcomes(&history.batches.concat()));
-        let is_exact = compacted == 0 && (bumps_epoch || lag_ms == 0);
+        let is_exact = compacted == 0 && bumps_epoch;
         for (at, (_, got)) in outcomes(&repaired) {
             let mut reports = second.undecided.iter().filter(|(offsets, _)| offsets.contains(&at));
             let is_allowed = match (truth[&at].1, got) {

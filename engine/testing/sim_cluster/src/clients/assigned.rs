@@ -304,7 +304,7 @@ impl Member {
 }
 
 /// A topology with one task per partition of the topic, and a state store with a changelog topic.
-fn topology() -> Topology {
+pub(super) fn topology() -> Topology {
     let changelog =
         InternalTopic { name: "application-changelog".to_owned(), ..Default::default() };
     let subtopology = Subtopology {

@@ -46,9 +46,15 @@ impl Leaders {
         Self { shared: Rc::clone(shared), peers, known: BTreeMap::new(), latest: BTreeMap::new() }
     }
 
+    /// The connection to one standalone broker.
+    #[cfg(test)]
+    pub(crate) fn of_standalone(shared: &Rc<Shared>, id: i32, address: SocketAddr) -> Self {
+        Self { peers: [(id, Peer::at(shared, address))].into(), ..Self::new(shared) }
+    }
+
     pub(crate) fn any(&mut self) -> &mut Peer {
-        let id = 1 + self.shared.below(self.peers.len() as u64) as i32;
-        self.peers.get_mut(&id).expect("every broker has a peer")
+        let index = self.shared.below(self.peers.len() as u64) as usize;
+        self.peers.values_mut().nth(index).expect("every broker has a peer")
     }
 
     /// The connection to the cached leader of a partition. After `forget`, this requests metadata

@@ -4,6 +4,8 @@
 //! Never: fault injection.
 
 pub(crate) mod administrator;
+#[cfg(test)]
+pub(crate) mod applications;
 pub(crate) mod assigned;
 pub(crate) mod bystanders;
 pub(crate) mod cold_readers;

@@ -121,6 +121,7 @@ impl Generator {
         let states = ["Empty", "Stable", "empty", "Dead", "NoSuchState"];
         let types = ["classic", "Classic", "consumer", "nosuchtype"];
         let request = ListGroupsRequest {
+            rewinds: Vec::new(),
             states_filter: self.some(2, |g| g.pick(&states).to_owned()),
             types_filter: self.some(2, |g| g.pick(&types).to_owned()),
         };

@@ -10,13 +10,17 @@ use super::node_connections;
 use super::probe::{self, Controller, Probes};
 use super::reassignments::ongoing;
 use crate::failures::join_failures;
+use crate::link::Link;
 use crate::offsets::Partition;
 use crate::view::{Format, View};
-use client::{Cluster, within};
+use client::{Cluster, Settings, within};
 use serde_json::json;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use wire::messages::{MetadataPartition, MetadataResponse};
+use wire::messages::{
+    DescribeLogDirsResponse, MetadataPartition, MetadataRequest, MetadataResponse,
+};
 
 type Partitions = BTreeMap<Partition, MetadataPartition>;
 
@@ -57,7 +61,40 @@ pub async fn check_health(cluster: &mut Cluster) -> Result<(), String> {
 pub async fn health_checks(cluster: &mut Cluster, limit: Duration) -> Result<Vec<Check>, String> {
     let metadata = cluster.metadata(None).await?;
     let mut probes = Probes::within(limit).testing_peers(Duration::ZERO);
-    Ok(Health::gather(cluster, metadata, &mut probes).await?.checks())
+    let (servers, settings) = (
+        Vec::from_iter(cluster.bootstrap_servers().map(str::to_owned)),
+        cluster.settings().clone(),
+    );
+    let (health, of_ids) = runtime::both(
+        Box::pin(Health::gather(cluster, metadata, &mut probes)),
+        Box::pin(cluster_id_check(&servers, &settings, limit)),
+    )
+    .await;
+    Ok(health?.checks().into_iter().chain(of_ids).collect())
+}
+
+/// Fails if the bootstrap servers that respond belong to several clusters.
+async fn cluster_id_check(
+    servers: &[String],
+    settings: &Settings,
+    limit: Duration,
+) -> Option<Check> {
+    let found = RefCell::new(BTreeMap::<String, Vec<&str>>::new());
+    let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+    let ask = async |index: usize| {
+        let (server, mut link) = (&servers[index], Link::new(&servers[index], settings));
+        if let Some(Ok(MetadataResponse { cluster_id: Some(id), .. })) =
+            within(limit, link.request(&request)).await
+        {
+            found.borrow_mut().entry(id).or_default().push(server);
+        }
+    };
+    runtime::all((0..servers.len()).filter(|_| servers.len() > 1).map(&ask).collect()).await;
+    let clusters =
+        found.take().into_iter().map(|(id, at)| format!("cluster {id} at {}", at.join(" and ")));
+    let remedy = "clients with these bootstrap servers write to either cluster; stop the node that does not belong, or correct the list";
+    Check::if_any("cluster-ids", &Vec::from_iter(clusters), remedy)
+        .filter(|check| check.affected > 1)
 }
 
 fn verdict(checks: &[Check]) -> Result<(), String> {
@@ -123,6 +160,8 @@ impl Health {
         checks.extend(node_connections::check(disks));
         checks.extend(node_connections::tls_check(disks));
         checks.extend(voter_check(controller));
+        checks.extend(node_connections::voter_check(disks));
+        checks.extend(reported_checks(disks));
         let hidden = Vec::from_iter(hidden.iter().map(|topic| topic.name.clone()));
         let remedy = "use a principal with the Describe permission on all topics";
         checks.extend(
@@ -159,6 +198,25 @@ impl Health {
             .at_most(Outcome::Degraded),
         ]
     }
+}
+
+/// The checks whose findings the brokers put into words. Each is listed only while it has one.
+fn reported_checks(responses: &disk_checks::Responses) -> impl Iterator<Item = Check> {
+    let all = |of: fn(&DescribeLogDirsResponse) -> &Vec<String>| {
+        Vec::from_iter(responses.values().flatten().flat_map(of).cloned())
+    };
+    let transactions = Check::if_any(
+        "undecided-transactions",
+        &all(|response| &response.undecided_transactions),
+        "the marker is lost, so read_committed consumers wait; copy the records that you need, \
+         and run `weir transaction abort --topic TOPIC --partition N --start-offset OFFSET`",
+    );
+    let defaults = Check::if_any(
+        "conflicting-defaults",
+        &all(|response| &response.conflicting_defaults),
+        "give all brokers the same value, or set it with `weir config set broker \"\" KEY=VALUE`",
+    );
+    transactions.into_iter().chain(defaults.map(|check| check.at_most(Outcome::Warning)))
 }
 
 /// Returns `None` for a cluster without an object store.

@@ -5,11 +5,14 @@
 
 use super::check::{Check, Outcome};
 use super::disk_checks::{Responses, unchecked};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::NodeConnection;
 
 const REMEDY: &str = "undo the last change of the nodes' user, ACLs, certificates or firewall, and \
     restart no other node until then";
+
+const NAME_THE_OTHERS: &str = "it names no other controller, and would found a second cluster \
+    after a disk replacement; list all controllers in its controller.quorum.bootstrap.servers";
 
 fn all(responses: &Responses) -> impl Iterator<Item = &NodeConnection> {
     responses.values().flatten().flat_map(|response| &response.connections)
@@ -68,6 +71,24 @@ pub(super) fn check(responses: &Responses) -> Option<Check> {
     Some(check.unless_unknown(unchecked(responses)))
 }
 
+/// The voters that would found a second cluster on an empty directory.
+fn founding_voters(responses: &Responses) -> BTreeSet<String> {
+    let links = all(responses).filter(|link| link.names_no_controller);
+    let name =
+        |it: &NodeConnection| if it.to_id < 0 { it.address.clone() } else { it.to_id.to_string() };
+    links.map(|link| format!("controller {}", name(link))).collect()
+}
+
+/// Fails for the voters whose configuration names no other controller, if there are any.
+pub(super) fn voter_check(responses: &Responses) -> Option<Check> {
+    let check = Check::if_any(
+        "voter-configuration",
+        &Vec::from_iter(founding_voters(responses)),
+        NAME_THE_OTHERS,
+    );
+    check.map(|check| check.at_most(Outcome::Degraded))
+}
+
 /// A warning for the nodes that run with the earlier content of a TLS file, if there are any.
 pub(super) fn tls_check(responses: &Responses) -> Option<Check> {
     let failing = tls_failures(responses);
@@ -95,6 +116,10 @@ pub(super) fn against_restart(
         (ends(link), format!("a new connection fails: {}; {}{hint}", link.error, remedy(link)))
     };
     let mut reasons = Vec::from_iter(failures(responses).filter(counts).map(reason));
+    let own = "; if it has its settings from flags or variables, restart it without this check";
+    reasons.extend(
+        founding_voters(responses).into_iter().map(|it| (it, format!("{NAME_THE_OTHERS}{own}"))),
+    );
     if let Some(why) = tls_failures(responses).get(&node) {
         let why = format!("a restart would load a TLS file that it refuses: {why}");
         reasons.push((format!("node {node}"), why));

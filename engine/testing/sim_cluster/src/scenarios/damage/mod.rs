@@ -6,6 +6,12 @@
 mod case;
 mod nodes;
 pub(crate) mod properties;
+#[cfg(test)]
+mod recoveries;
+#[cfg(test)]
+mod recovery_site;
+#[cfg(test)]
+mod second_cluster;
 mod tiered_cells;
 mod torn;
 mod workload;

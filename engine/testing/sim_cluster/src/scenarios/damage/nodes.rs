@@ -140,6 +140,13 @@ impl Nodes {
         }
     }
 
+    /// Sets every wall clock this far ahead of the simulation's time.
+    #[cfg(test)]
+    pub(super) fn set_clocks(&mut self, offset_ms: i64) {
+        let machines = self.all.iter().map(|node| node.machine).chain([self.client]);
+        machines.for_each(|machine| self.world.set_clock(machine, offset_ms, 0));
+    }
+
     pub(super) fn pass(&mut self, ms: u64) {
         self.world.run_for(Duration::from_millis(ms));
     }
@@ -189,6 +196,7 @@ impl Nodes {
             let mode = if execute { Mode::Execute } else { Mode::Check };
             let print = &|line: &str| println!("{line}");
             Repair {
+                aborts_undecided: true,
                 mode,
                 only: &[],
                 print,

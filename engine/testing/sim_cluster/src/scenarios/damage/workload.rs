@@ -30,8 +30,9 @@ pub(super) struct Written {
 /// The offset of each value that `read_committed` consumers get. A committed offset has 0.
 pub(super) type Served = BTreeMap<u64, i64>;
 
+/// As a committed offset the value is negative, so that no lost end of a log moves it back.
 fn next_value(shared: &Shared) -> u64 {
-    0x5a17_c0de_0000_0000 + shared.next_value()
+    0xda17_c0de_0000_0000 + shared.next_value()
 }
 
 fn batch(value: u64, bytes: usize, key: Option<u8>, of: Option<(Producer, i32)>) -> Vec<u8> {

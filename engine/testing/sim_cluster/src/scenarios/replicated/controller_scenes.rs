@@ -33,7 +33,12 @@ impl Run {
         };
         let topic =
             VoteTopic { topic_name: METADATA_TOPIC.to_owned(), partitions: vec![partition] };
-        let request = VoteRequest { cluster_id: None, voter_id: node, topics: vec![topic] };
+        let request = VoteRequest {
+            candidate_endpoints: Vec::new(),
+            cluster_id: None,
+            voter_id: node,
+            topics: vec![topic],
+        };
         let mut peer = self.controller_of(node);
         let response: Option<VoteResponse> =
             self.run_client(async move |_| peer.request(&request, 2).await);
@@ -83,7 +88,9 @@ fn check_first_node_is_ignored(mut run: Run) {
     run.world.kill(run.members[1].machine);
     run.start(2);
     run.world.run_for(Duration::from_secs(5));
-    assert!(run.members.iter().all(|member| member.ended.borrow().is_none()));
+    let why = run.members[0].ended.take().expect("the second cluster stops").unwrap_err();
+    assert!(why.contains("founded a new cluster on an empty directory"), "{why}");
+    assert!(run.members[1..].iter().all(|member| member.ended.borrow().is_none()));
     let mut peer = run.peer_of(2);
     let request = DescribeClusterRequest::default();
     let response: DescribeClusterResponse =
@@ -357,13 +364,13 @@ fn forwarded_create_topics_request_succeeds_across_a_controller_failover() {
 #[test]
 fn controller_with_directory_of_another_cluster_exits_with_error() {
     let mut run = calmed(Run::new(0, true));
-    run.world.kill(run.members[0].machine);
+    (0..3).for_each(|number| run.world.kill(run.members[number].machine));
     ["/data", "/metadata"].iter().for_each(|dir| run.members[0].disk.lose(Path::new(dir)));
-    for servers in [all_at(1, PORT), all_at(3, PORT)] {
+    for count in [1, 3] {
         assert_eq!(run.members[0].ended.take(), None);
         run.world.kill(run.members[0].machine);
-        run.settings = vec![("controller.quorum.bootstrap.servers", servers)];
-        run.start(1);
+        run.settings = vec![("controller.quorum.bootstrap.servers", all_at(count, PORT))];
+        (1..=count).for_each(|node| run.start(node));
         run.world.run_for(Duration::from_secs(15));
     }
     let why = run.members[0].ended.take().expect("the node exits").unwrap_err();

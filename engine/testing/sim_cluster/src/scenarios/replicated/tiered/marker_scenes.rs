@@ -6,7 +6,9 @@ use fake_store::FakeStore;
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use std::time::Duration;
 use wire::messages::{
-    EndTxnRequest, EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, EndTxnRequest, EndTxnResponse,
+    InitProducerIdRequest, InitProducerIdResponse, WritableTxnMarker, WritableTxnMarkerTopic,
+    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
 /// A tiered partition on brokers 1 and 2 whose uploads are off, and a transactional producer.
@@ -31,7 +33,13 @@ impl Scene {
             bumps_epoch,
             record_ms: 0,
         };
-        scene.producer = scene.retry(async |leaders| {
+        scene.init();
+        scene
+    }
+
+    fn init(&mut self) {
+        self.sequence = 0;
+        self.producer = self.retry(async |leaders| {
             let request = InitProducerIdRequest {
                 transactional_id: Some("t".into()),
                 transaction_timeout_ms: 60_000,
@@ -42,7 +50,6 @@ impl Scene {
             (got.error_code == 0)
                 .then_some(Producer { id: ProducerId(got.producer_id), epoch: got.producer_epoch })
         });
-        scene
     }
 
     fn retry<T: 'static>(
@@ -81,6 +88,52 @@ impl Scene {
         let offset = self.stage.run.run_client(send).expect("the producer is not fenced");
         self.stage.written.extend(commits.then_some((offset, value)));
         self.sequence += 1;
+    }
+
+    /// Sends a record for at most this time. Returns its offset if it is acknowledged.
+    fn try_to_send(&mut self, ms: u64) -> Option<i64> {
+        let (_, batch) = self.batch();
+        self.stage.run.run_client(async move |mut to: Leaders| {
+            let send = to.send_batch_in("t", (TOPIC, 0), &batch, 0);
+            runtime::timer::within(Duration::from_millis(ms), send).await.flatten()
+        })
+    }
+
+    fn has_undecided_transaction(&mut self) -> bool {
+        let leader = self.stage.run.model().leader_of(TOPIC, 0).unwrap();
+        let mut peer = self.stage.run.peer_of(leader.0);
+        let request = DescribeLogDirsRequest { with_health: true, ..Default::default() };
+        let response: Option<DescribeLogDirsResponse> =
+            self.stage.run.run_client(async move |_| peer.request(&request, 4).await);
+        !response.unwrap().undecided_transactions.is_empty()
+    }
+
+    /// Checks that the transaction at `first` stays open until an operator aborts it.
+    fn check_undecided(&mut self, first: i64) {
+        let fenced = self.producer;
+        self.stage.written.clear();
+        self.stage.run.wait_until_stable(Duration::from_millis(50));
+        for leader in [2, 1] {
+            self.stage.elect(leader);
+            self.init();
+            self.transact(true);
+            self.stage.pass(6000);
+            assert_eq!(self.stage.fetch(leader, first).last_stable, first);
+            assert!(self.has_undecided_transaction(), "broker {leader} does not report it");
+        }
+        let marker = WritableTxnMarker {
+            producer_id: fenced.id.0,
+            producer_epoch: fenced.epoch,
+            topics: vec![WritableTxnMarkerTopic { name: TOPIC.into(), partition_indexes: vec![0] }],
+            coordinator_epoch: i32::MAX,
+            ..Default::default()
+        };
+        let (request, mut peer) =
+            (WriteTxnMarkersRequest { markers: vec![marker] }, self.stage.run.peer_of(1));
+        let _: Option<WriteTxnMarkersResponse> =
+            self.stage.run.run_client(async move |_| peer.request(&request, 1).await);
+        self.stage.check_records(first);
+        assert!(!self.has_undecided_transaction());
     }
 
     fn end(&mut self, committed: bool) -> ErrorCode {
@@ -129,12 +182,9 @@ fn unclean_leader_restores_a_lost_marker_before_the_next_transaction() {
         scene.send(commits);
         scene.elect_uncleanly(Some(commits));
         // The next record reaches the leader before the coordinator's response does.
-        let (coordinator, (_, batch)) = (scene.stage.machine(3), scene.batch());
+        let coordinator = scene.stage.machine(3);
         scene.stage.separate(2, coordinator, true);
-        scene.stage.run.run_client(async move |mut to: Leaders| {
-            let send = to.send_batch_in("t", (TOPIC, 0), &batch, 0);
-            runtime::timer::within(Duration::from_millis(300), send).await;
-        });
+        scene.try_to_send(300);
         scene.stage.separate(2, coordinator, false);
         scene.transact(!commits);
         scene.stage.check_records(0);
@@ -166,35 +216,53 @@ fn unclean_leader_restores_a_commit_whose_previous_marker_is_deleted() {
     scene.transact(true);
 }
 
+/// An undecided transaction must stay open through restarts, elections and its producer's next
+/// attempts, and one with evidence must get its own outcome, whatever the timestamps are.
 #[test]
-fn producer_is_fenced_before_a_transaction_with_a_lost_decision_is_aborted() {
-    let mut scene = Scene::new(false);
-    scene.transact(false);
-    scene.send(false);
-    // Without the previous marker, the record's timestamp of 0 fits both decisions.
-    scene.stage.delete_below(2);
-    scene.elect_uncleanly(Some(true));
-    scene.stage.write(1);
-    scene.stage.check_records(2);
-    assert_eq!(scene.end(true), ErrorCode::ProducerFenced);
-}
-
-#[test]
-fn timestamp_separates_a_lost_marker_from_the_ongoing_transaction() {
-    for commits in [true, false] {
-        let mut scene = Scene::new(false);
+#[ignore = "slow: cargo xtask check"]
+fn transaction_gets_its_own_outcome_or_waits_for_the_operator() {
+    let mut undecided = 0;
+    for case in 0..32 {
+        println!("case {case}");
+        let [bumps_epoch, commits, loses_predecessor, is_timed, is_cut_off] =
+            [1, 2, 4, 8, 16].map(|bit| case & bit != 0);
+        let mut scene = Scene::new(bumps_epoch);
         scene.transact(!commits);
-        scene.use_current_time();
+        if is_timed {
+            scene.use_current_time();
+        }
         scene.send(commits);
-        scene.stage.delete_below(2);
+        let start = if loses_predecessor { 2 } else { 0 };
+        scene.stage.delete_below(start);
         scene.stage.kill(2);
         assert_eq!(scene.end(commits), ErrorCode::None);
+        // The next transaction begins, and loses its record too.
         scene.send(false);
-        scene.elect_uncleanly(None);
-        scene.stage.pass(2000);
-        assert_eq!(scene.end(!commits) == ErrorCode::None, commits);
-        scene.stage.check_records(2);
+        let coordinator = scene.stage.machine(3);
+        scene.stage.kill(1);
+        scene.stage.separate(2, coordinator, is_cut_off);
+        scene.stage.start_as_unclean_leader(2);
+        if is_cut_off {
+            scene.stage.start(1);
+            assert_eq!(scene.try_to_send(5000), None, "the record has joined the transaction");
+            scene.stage.separate(2, coordinator, false);
+        }
+        scene.stage.offsets();
+        scene.stage.pass(5000);
+        if bumps_epoch || !loses_predecessor {
+            assert_eq!(scene.end(false), ErrorCode::None);
+            scene.stage.check_records(start);
+            assert!(!scene.has_undecided_transaction());
+            continue;
+        }
+        undecided += 1;
+        assert_eq!(scene.end(true), ErrorCode::ProducerFenced);
+        if !is_cut_off {
+            scene.stage.start(1);
+        }
+        scene.check_undecided(start);
     }
+    assert_eq!(undecided, 8);
 }
 
 #[test]

@@ -22,6 +22,8 @@ mod replica_scenes;
 #[cfg(test)]
 mod restored;
 #[cfg(test)]
+mod restored_groups;
+#[cfg(test)]
 mod rollback_scenes;
 pub(crate) mod simulation;
 #[cfg(test)]

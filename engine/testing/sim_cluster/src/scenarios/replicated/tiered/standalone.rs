@@ -68,14 +68,18 @@ async fn read(mut peer: Peer, topic: &str, mut position: i64) -> Vec<Record> {
 
 impl Standalone {
     pub(super) fn new(seed: u64) -> Self {
+        let mut site = Self::stopped(seed);
+        site.restart();
+        site
+    }
+
+    pub(super) fn stopped(seed: u64) -> Self {
         let mut run = Run::new(seed.wrapping_mul(8), false);
         run.shared.phase.set(Phase::Ending);
         let machine = run.world.add_machine(BROKER.ip(), Disk::default());
         let cluster = Cluster::around(run, FakeStore::new());
         cluster.store.clear_faults();
-        let mut site = Self { cluster, machine, dir: "/data".to_owned(), topics: BTreeMap::new() };
-        site.restart();
-        site
+        Self { cluster, machine, dir: "/data".to_owned(), topics: BTreeMap::new() }
     }
 
     pub(super) fn below(&mut self, limit: u64) -> u64 {
@@ -92,9 +96,14 @@ impl Standalone {
     }
 
     pub(super) fn restart(&mut self) {
-        self.stop();
         let config = standalone_config(STORE, BROKER, &self.dir);
-        self.cluster.run.world.start(self.machine, move || serve(config));
+        self.run(async move || serve(config).await);
+    }
+
+    /// Replaces the broker with another program.
+    pub(super) fn run(&mut self, program: impl AsyncFnOnce() + 'static) {
+        self.stop();
+        self.cluster.run.world.start(self.machine, async move || program().await);
         self.settle();
     }
 
@@ -154,6 +163,11 @@ impl Standalone {
     }
 
     pub(super) fn create(&mut self, name: &str) {
+        self.create_empty(name);
+        self.write(name);
+    }
+
+    pub(super) fn create_empty(&mut self, name: &str) {
         let policy = if name == TABLE { "compact" } else { "delete" };
         let configs = tiered_topic().into_iter().chain([("cleanup.policy", policy.to_owned())]);
         let configs = configs
@@ -165,7 +179,6 @@ impl Standalone {
             self.client(async move |mut peer| peer.request(&request, 7).await).unwrap();
         assert_eq!(response.topics[0].error_code, 0);
         self.topics.insert(name.to_owned(), Vec::new());
-        self.write(name);
     }
 
     /// Produces enough records for at least two objects.
