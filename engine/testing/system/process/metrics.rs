@@ -315,7 +315,8 @@ fn immediately_completed_fetch_causes_no_later_wakeup() {
     let broker = start_broker(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
     let hops = || hops_of_requests(&free);
     let (mut client, records, mut offsets) = (broker.client(), batch(1, 100), [0; 4]);
-    client.create("t", 4);
+    client.create("t", 5);
+    crate::common::announce_unsynced(&mut client, broker.data(), "t", 4);
     let before = hops();
     for partition in [0, 1, 2, 3, 3, 1, 2, 0] {
         let frame = client.produce_frame("t", 1, &[(partition, &records[..])]);
