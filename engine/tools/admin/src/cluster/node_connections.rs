@@ -116,10 +116,6 @@ pub(super) fn against_restart(
         (ends(link), format!("a new connection fails: {}; {}{hint}", link.error, remedy(link)))
     };
     let mut reasons = Vec::from_iter(failures(responses).filter(counts).map(reason));
-    let own = "; if it has its settings from flags or variables, restart it without this check";
-    reasons.extend(
-        founding_voters(responses).into_iter().map(|it| (it, format!("{NAME_THE_OTHERS}{own}"))),
-    );
     if let Some(why) = tls_failures(responses).get(&node) {
         let why = format!("a restart would load a TLS file that it refuses: {why}");
         reasons.push((format!("node {node}"), why));
