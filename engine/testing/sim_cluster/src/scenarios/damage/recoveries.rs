@@ -77,6 +77,7 @@ fn promoted_shadow_keeps_old_records_and_lets_no_group_skip() {
         promote(&mut site, &own);
         let offsets = site.read(1, PLAIN).expect("the first records are deleted");
         assert!(offsets.len() >= 5 && offsets.iter().zip(0..).all(|(it, at)| it.0 == at));
+        assert!(!site.has_logged("did not store the defaults"));
         site.check_no_skip();
         site.has_logged(MOVED_BACK)
     });

@@ -139,7 +139,8 @@ fn first_upload_of_a_compacted_log_becomes_visible_in_one_manifest_update() {
     stage.run.model().set(TOPIC, "min.compaction.lag.ms", "1000000");
     stage.run.model().set(TOPIC, "cleanup.policy", "compact");
     // Another replica may have removed a tombstone within this lag.
-    stage.run.model().set(TOPIC, "remote.copy.lag.ms", "1000000");
+    stage.run.model().set(TOPIC, "remote.copy.lag.ms", "9000000000000");
+    stage.run.model().set(TOPIC, "remote.copy.lag.bytes", "500");
     stage.set("remote.storage.enable", "true");
     stage.until("the first head", |stage| stage.head().end.0 > 0);
     assert_eq!(stage.head().end.0, 30);
