@@ -215,7 +215,8 @@ fn a_restore_fences_the_old_running_broker_and_the_restored_broker_takes_over() 
     new.written.retain(|(at, _)| *at < end - 1);
     new.assert_reads_from(0);
     let offsets = ["behind", "ahead", "of-local"].map(|group| committed(&mut new, group));
-    assert_eq!(offsets, [Some(42), Some(end), Some(0)]);
+    // The groups committed after records that the bucket lacks, which may have been their output.
+    assert_eq!(offsets, [Some(0); 3]);
     let (before, after) = (identity(&mut old), identity(&mut new));
     assert!(result["source_cluster_id"] == before.0 && result["cluster_id"] == after.0);
     assert!(after.0 != before.0 && after.1 > before.1 && result["leader_epoch"] == after.1);
@@ -252,7 +253,9 @@ fn a_restore_fences_the_old_running_broker_and_the_restored_broker_takes_over() 
         "{id}: {result:#}"
     );
     third.assert_reads_from(0);
-    assert_eq!(committed(&mut third, "behind"), Some(77));
+    let is_whole = end_offset(&result, "t") > new.written.last().unwrap().0;
+    let offset = committed(&mut third, "behind");
+    assert!(offset == Some(0) || is_whole && offset == Some(77), "{offset:?}: {result:#}");
     report("check --deep", home, home, 0);
 }
 

@@ -345,13 +345,14 @@ fn acks_1_records_survive_kill_9_while_the_file_system_is_frozen() {
     let mut broker = start(data.to_str().unwrap(), &["--weir.tail.shared", "/dev/shm"]);
     let mut client = broker.client();
     client.create("t", 1);
-    // The first record creates the segment, which a frozen file system would block.
     crate::common::announce_unsynced(&mut client, &data, "t", 0);
+    // This record creates the segment, which a frozen file system would block.
+    assert_eq!(client.produce("t", 1, &batch(1, 100)), Some((0, 1)));
     let frozen = Frozen(disk.0.path());
     if !frozen.set("--freeze") {
         unavailable("no file system can be frozen");
     }
-    for offset in 1..100 {
+    for offset in 2..100 {
         assert_eq!(client.produce("t", 1, &batch(1, 100)), Some((0, offset)));
     }
     // The process cannot exit before its blocked writes return.
