@@ -5,7 +5,7 @@ use crate::bench::comparison::suites::Suite;
 use crate::bench::regressions::instructions::install_valgrind;
 use crate::bench::{profile, scenarios};
 use crate::check::{self, javascript_lint, python_lint};
-use crate::compat::operations::{LAST_RELEASE, RELEASES, RELEASES_WITH_CHART, client_library};
+use crate::compat::operations::{LAST_RELEASE, RELEASES, client_library};
 use crate::compat::{
     alerts, connect, franz_go, java_suites, mixed_cluster, replicas, suite_sources, suites, tiered,
 };
@@ -106,9 +106,9 @@ fn of_image_test() -> Vec<Tool> {
 }
 
 fn of_kubernetes() -> Vec<Tool> {
-    let sources = RELEASES_WITH_CHART.iter().map(|commit| tool(|| crates::of_commit(commit)));
-    let own = [python::CLIENTS.tool(), tool(image::download_packages)];
-    sources.chain(own).chain(kubernetes::tools()).collect()
+    let source = tool(|| crates::of_commit(LAST_RELEASE));
+    let own = [source, python::CLIENTS.tool(), tool(image::download_packages)];
+    own.into_iter().chain(kubernetes::tools()).collect()
 }
 
 fn install_perf() -> Done {

@@ -146,7 +146,7 @@ pub(crate) enum Verb {
     },
     /// Check the licences of shipped dependencies, and Cargo.lock against security advisories
     Audit,
-    /// Upgrades from every release: its data opens whole, and its flags, fields, metrics and API versions remain
+    /// Open the data of every release, and run the commands in the manual of the last one
     Releases {
         /// Only the scenarios whose names contain this
         #[arg(default_value = "")]
@@ -164,7 +164,7 @@ pub(crate) enum Verb {
         #[arg(long, default_value = "")]
         only: String,
         /// Send the requests as a user with random ACLs
-        #[arg(long, alias = "rights")]
+        #[arg(long)]
         acls: bool,
     },
     /// Run the hostile-input tests on a release build, and report the longest delay of other clients
@@ -172,7 +172,7 @@ pub(crate) enum Verb {
     /// Run a deterministic simulation with one seed or many
     Sim {
         /// The simulation to run
-        #[arg(long, alias = "rig", default_value = "storage", value_parser = mutants::SIMULATIONS)]
+        #[arg(long, default_value = "storage", value_parser = mutants::SIMULATIONS)]
         simulation: String,
         /// The seed to repeat
         seed: Option<u64>,
@@ -192,7 +192,7 @@ pub(crate) enum Verb {
     /// Inject kills, power cuts, network partitions and disk failures into three nodes (needs root)
     Chaos {
         /// The number of faults; about 600 take an hour
-        #[arg(long, alias = "troubles", default_value_t = 100)]
+        #[arg(long, default_value_t = 100)]
         faults: u64,
         /// The seed of the faults
         #[arg(long, default_value_t = 1)]

@@ -23,7 +23,7 @@ pub(crate) enum Part {
     Install,
     /// A build for arm64 under QEMU: the tests of the record, wire and storage formats, and a verified load
     Arm64,
-    /// Upgrades from the binaries of every release, and their flags, JSON fields and values, metrics and API versions
+    /// Upgrades from the data of every release, and the commands in the manual of the last one
     Releases,
     /// The alert rules and the dashboard, with a real Prometheus
     Alerts,

@@ -8,11 +8,10 @@ use crate::tools::python;
 use std::path::{Path, PathBuf};
 
 /// The commits of the releases from which `cargo xtask releases` upgrades, oldest first.
-pub(crate) const RELEASES: [&str; 5] = ["7b6f476", "919a7f9", "e4b4a877", "d3aeaa57", "a0a89e1b"];
+pub(crate) const RELEASES: [&str; 6] =
+    ["7b6f476", "919a7f9", "e4b4a877", "d3aeaa57", "a0a89e1b", "51cfc8cf"];
 /// The commit of the newest release, with which the regression checks compare the checkout.
 pub(crate) const LAST_RELEASE: &str = RELEASES[RELEASES.len() - 1];
-/// The releases that have a Helm chart.
-pub(crate) const RELEASES_WITH_CHART: &[&str] = RELEASES.split_at(2).1;
 const PROGRAMS: [&str; 2] = ["weir", "loadgen"];
 /// Overrides the profile of each release, so that its build is short and reuses the dependencies
 /// that another release has compiled.

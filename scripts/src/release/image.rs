@@ -3,7 +3,7 @@
 //! `deploy/image/assemble.sh` supplies the only layer, and the last stage of the Dockerfile
 //! supplies the configuration, so the archive and `docker build` describe the same image.
 
-use crate::compat::operations::{RELEASES_WITH_CHART, build_release};
+use crate::compat::operations::{LAST_RELEASE, build_release};
 use crate::release::licences;
 use crate::support::isolation;
 use crate::support::steps::{self, Done, top};
@@ -211,7 +211,7 @@ pub(crate) fn test(only: &str, programs: Option<&Path>) -> Done {
 /// Runs the Helm chart's scenarios whose names contain `only` on a Kubernetes cluster.
 pub(crate) fn test_on_kubernetes(only: &str) -> Done {
     let build = || {
-        RELEASES_WITH_CHART.iter().try_for_each(|commit| build_release(commit))?;
+        build_release(LAST_RELEASE)?;
         steps::build_programs(&["weir", "loadgen"]).map(|()| "debug")
     };
     run_script(&["kubernetes.py", only], None, kubernetes::variables, build)

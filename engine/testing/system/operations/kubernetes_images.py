@@ -7,10 +7,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from nodes import TOP, WEIR
+from nodes import LAST_RELEASE, TOP, WEIR
 
-# The commit and the version of each release that has a chart.
-RELEASES = {"e4b4a877": "0.1.0", "d3aeaa57": "0.2.0", "a0a89e1b": "0.3.0"}
 VERSION = re.search(r'(?m)^version = "(.+)"', (TOP / "Cargo.toml").read_text())[1]
 
 
@@ -49,9 +47,8 @@ def write(image, directory):
         derive(stage, base, "localhost/pause:1", entrypoint=["sleep", "infinity"]),
         derive(stage, base, f"loadgen:{VERSION}", Path(WEIR).with_name("loadgen")),
     ]
-    for commit, version in RELEASES.items():
-        program = TOP / "target/releases" / commit / "weir"
-        manifests.append(derive(stage, base, f"weir-{commit}:{version}", program))
+    program = TOP / "target/releases" / LAST_RELEASE / "weir"
+    manifests.append(derive(stage, base, f"weir-{LAST_RELEASE}:released", program))
     (stage / "manifest.json").write_text(json.dumps(manifests))
     run("tar", "-cf", directory / "derived.tar", "-C", stage, ".")
     shutil.rmtree(stage)

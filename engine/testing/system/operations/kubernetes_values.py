@@ -58,7 +58,7 @@ VALUES = [
     ("controllers", 5, REFUSED, ("checkPods", False)),
     ("fullnameOverride", "other", REFUSED, ("checkPods", False)),
     ("image.repository", "other", ACCEPTED),
-    ("image.tag", "0.1.0", ACCEPTED),
+    ("image.tag", "other", ACCEPTED),
     ("image.pullPolicy", "Never", ACCEPTED),
     ("image.pullSecrets", ["extra"], ACCEPTED),
     ("secretSettings", {"broker.heartbeat.interval.ms": {"name": "x", "key": "y"}}, CONFIRMED),

@@ -16,6 +16,7 @@ from pathlib import Path
 
 TOP = Path(__file__).resolve().parents[4]
 WEIR = os.environ.get("WEIR", str(TOP / "target/debug/weir"))
+LAST_RELEASE = "51cfc8cf"
 # These settings only make a node small enough to run many on one machine.
 SMALL = ["--weir.shards", "1", "--weir.tail.cache.bytes", "4194304"]
 SMALL += ["--offsets.topic.num.partitions", "7", "--transaction.state.log.num.partitions", "5"]

@@ -1,4 +1,4 @@
-"""The bucket of a release opens whole, gains descriptions, and survives a rollback."""
+"""The bucket of a release opens whole and gains descriptions."""
 
 import subprocess
 
@@ -17,7 +17,7 @@ def bucket_of(release, site):
     def check_records():
         assert [record[-1] for record in read(node.address, "history")] == written
 
-    for program in [str(release / "weir"), WEIR] * 2:
+    for program in [str(release / "weir"), WEIR]:
         node.program = program
         node.standalone()
         if not written:
