@@ -11,8 +11,8 @@ brokersAreDrained: false
 # prints the entries, as VALUE@REVISION. An entry applies only to that revision of the release.
 confirmChanges: []
 # Whether an upgrade inspects the pods and accounts, and tries the new values in a pod. Helm's user needs permissions
-# for that. auto keeps the release's last choice: true for a new release, and false for one of a chart up to 0.2.0.
-checkPods: auto
+# for that. auto means true.
+checkPods: true
 
 image:
   # Weir has no published image. Push yours to a registry that the cluster can reach.

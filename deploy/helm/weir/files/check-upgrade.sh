@@ -45,8 +45,8 @@ check_cluster() {
   fi
   nc -z -w 5 "${WEIR_BOOTSTRAP_SERVER%:*}" 9092 2>/dev/null || return 0
   check_credentials
-  if [ "$ROLLS_QUORUM" = true ] && output=$(weir cluster controllers --format json); then
-    voters=$(grep -cE '"role": "(active|votes)"' <<<"$output")
+  if [ "$ROLLS_QUORUM" = true ] && output=$(weir cluster controllers); then
+    voters=$(awk '$3 == "leader" || $3 == "follower" { count++ } END { print count + 0 }' <<<"$output")
     [ "$voters" -ge 3 ] ||
       refuse "controllers: a quorum of $voters stops when one voter restarts; run \`weir cluster add-controller\` for the others first"
   fi

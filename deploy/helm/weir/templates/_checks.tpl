@@ -55,7 +55,7 @@
   {{- if regexMatch $security (lower $name) -}}
     {{- fail (printf "settings: %s is a secret or a security setting that the chart manages; use the values tls and sasl" $name) -}}
   {{- else if regexMatch $secret (lower $name | replace "_" "." | replace "-" ".") -}}
-    {{- fail (printf "settings: %s is a secret, which the pods would expose; move it to secretSettings or objectStore.existingSecret, as docs/operations/upgrading.md shows" $name) -}}
+    {{- fail (printf "settings: %s is a secret, which the pods would expose; move it to secretSettings or objectStore.existingSecret" $name) -}}
   {{- else if regexMatch `^([a-zA-Z0-9]+://)?[^/@:]+:[^@]+@` (toString $value) -}}
     {{- fail (printf "settings: %s has a password, which the pods would expose; move it to secretSettings" $name) -}}
   {{- else if and (eq $name "weir.remote.storage.ca.file") ($.Values.objectStore).caSecret -}}

@@ -1,22 +1,9 @@
 {{/* Reads the installed release from the API server. `helm template` finds none. */}}
 
 {{/*
-Prints "true" if the checks may use pods and accounts. Helm's user needed no such permission up to
-0.2.0, and a template can neither ask for its permissions nor survive a forbidden lookup.
-*/}}
-{{- define "weir.checksPods" -}}
-{{- if kindIs "bool" .Values.checkPods -}}
-  {{- if .Values.checkPods }}true{{ end -}}
-{{- else -}}
-  {{- $service := lookup "v1" "Service" .Release.Namespace (printf "%s-headless" (include "weir.name" .)) -}}
-  {{- if or (not $service) (eq (dig "metadata" "annotations" "weir/check-pods" "" $service) "true") }}true{{ end -}}
-{{- end -}}
-{{- end -}}
-
-{{/*
 Sets .installed, once for all templates:
   statefulSet  Empty if it was deleted.
-  pods         The nodes' pods, or none without weir.checksPods.
+  pods         The nodes' pods, or none without checkPods.
   templates    The StatefulSet's pod template and the pods. An upgrade must keep what they use.
   replicas     The number of brokers, also while the StatefulSet is scaled to 0.
   isRunning    Whether a pod exists or is about to be created.
@@ -29,7 +16,7 @@ Sets .installed, once for all templates:
   {{- $replicas := $wanted | default (dig "metadata" "annotations" "weir/replicas" 0 $statefulSet) -}}
   {{- $pods := list -}}
   {{- $ready := list -}}
-  {{- if and (or $statefulSet .Release.IsUpgrade) (include "weir.checksPods" .) -}}
+  {{- if and (or $statefulSet .Release.IsUpgrade) .Values.checkPods -}}
     {{- range $pod := (lookup "v1" "Pod" .Release.Namespace "").items -}}
       {{- $ordinal := trimPrefix (printf "%s-" (include "weir.name" $)) .metadata.name -}}
       {{- if and (regexMatch `^\d+$` $ordinal) (dig "metadata" "labels" "weir/controllers" "" .) -}}

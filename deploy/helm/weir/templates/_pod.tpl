@@ -150,18 +150,7 @@ spec:
         failureThreshold: 6
       # Updates and the disruption budget wait until a restarted pod is in sync again.
       readinessProbe:
-        {{- if eq (.Values.image.tag | default .Chart.AppVersion) .Chart.AppVersion }}
         httpGet: {path: /insyncz, port: metrics}
-        {{- else }}
-        {{- /* Any other tag may name version 0.1.0, which has only /readyz. */}}
-        exec:
-          command:
-            - /bin/sh
-            - -c
-            - |
-              get() { wget -q -Y off -O /dev/null "http://127.0.0.1:9404/$1" 2>&1; }
-              error=$(get insyncz) || case $error in *" 404 "*) get readyz ;; *) echo "$error"; false ;; esac
-        {{- end }}
         periodSeconds: 5
         timeoutSeconds: 5
         failureThreshold: 2

@@ -1,6 +1,6 @@
 {{/*
 Describes a revision as JSON, so that the upgrade checks can compare two of them. The arguments are
-the root and a pod or pod template of any version of this chart.
+the root and a pod or pod template.
   spec         The pod's spec.
   env          The variables by name. A reference is represented by its JSON.
   settings     The broker settings from the file, the flags and secretSettings. No message may print a value.
@@ -12,9 +12,6 @@ the root and a pod or pod template of any version of this chart.
 {{- $pod := last . -}}
 {{- $revision := dict "spec" $pod.spec "env" dict "settings" dict "tls" "" "sasl" "" -}}
 {{- $file := dig "metadata" "annotations" "weir/server.properties" "" $pod -}}
-{{- if not $file -}}
-  {{- $file = lookup "v1" "ConfigMap" $root.Release.Namespace (include "weir.name" $root) | dig "data" "server.properties" "" -}}
-{{- end -}}
 {{- $keys := list -}}
 {{- $container := dict -}}
 {{- range $pod.spec.containers }}{{ if eq .name "weir" }}{{ $container = . }}{{ end }}{{ end -}}

@@ -9,6 +9,11 @@ Each check gets the root with the revisions .old and .new, and prints one line f
 {{- define "weir.checkUpgrade" -}}
 {{- include "weir.readInstalled" . -}}
 {{- $lines := include "weir.upgrade.name" . -}}
+{{- range .installed.templates -}}
+  {{- if not (dig "metadata" "annotations" "weir/server.properties" "" .) -}}
+    {{- fail "the upgrade is refused, and nothing has changed. The installed pods mount a ConfigMap that this chart would delete. Upgrade to the chart 0.4.0 first; see CHANGELOG.md." -}}
+  {{- end -}}
+{{- end -}}
 {{- with .installed.templates -}}
   {{- $_ := set $ "old" (include "weir.revision" (list $ (first .)) | fromJson) -}}
   {{- $_ := set $ "new" (include "weir.revision" (list $ (include "weir.podTemplate" $ | fromYaml)) | fromJson) -}}
@@ -151,7 +156,7 @@ Stop the cluster with `kubectl scale -n {{ .Release.Namespace }} statefulset/{{ 
 {{- $old := .old.spec.serviceAccountName | default "default" }}
 {{- $new := .new.spec.serviceAccountName }}
 {{- $account := .Values.serviceAccount | default dict }}
-{{- if and (include "weir.checksPods" .) (not (or $account.create (has $new (list $old "default")))) }}
+{{- if and .Values.checkPods (not (or $account.create (has $new (list $old "default")))) }}
   {{- if not (lookup "v1" "ServiceAccount" .Release.Namespace $new) }}
     confirm serviceAccount.name: the account {{ $new }} does not exist. Create it first, or confirm that this upgrade creates it.
   {{- end }}

@@ -5,7 +5,7 @@
 {{- /* Kubernetes creates no pod without its account, so an earlier one stays while a pod uses it. */}}
 {{- range .installed.templates }}
   {{- $name := .spec.serviceAccountName | default "default" }}
-  {{- if and (ne $name "default") (not (hasKey $accounts $name)) (or $accounts (include "weir.checksPods" $)) }}
+  {{- if and (ne $name "default") (not (hasKey $accounts $name)) (or $accounts $.Values.checkPods) }}
     {{- $account := lookup "v1" "ServiceAccount" $.Release.Namespace $name }}
     {{- if include "weir.isOwned" (list $account $.Release) }}
       {{- $_ := set $accounts $name (include "weir.appliedAnnotations" $account | fromJson) }}

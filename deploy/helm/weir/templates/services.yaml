@@ -6,8 +6,6 @@ metadata:
   name: {{ include "weir.name" . }}-headless
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "weir.labels" . | nindent 4 }}
-  annotations:
-    weir/check-pods: {{ include "weir.checksPods" . | default "false" | quote }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

@@ -104,7 +104,6 @@ def every_value_set_renders_matching_objects(_image, _site):
         assert linted.returncode == 0, linted.stdout + linted.stderr
         objects = render(values)
         pod, stateful = pod_of(objects), objects["StatefulSet"]["spec"]
-        assert "server.properties" in objects["ConfigMap"]["data"], "pods of 0.2.0 mount it"
         assert stateful["podManagementPolicy"] == "Parallel"
         assert pod["spec"]["enableServiceLinks"] is False
         assert pod["spec"]["terminationGracePeriodSeconds"] == 45
