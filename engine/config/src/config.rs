@@ -268,7 +268,7 @@ impl Config {
         values.drop_tiering_without_store();
         values.check_jvm_options()?;
         let file = sources.file.as_ref().map(|file| format!("{file}: ")).unwrap_or_default();
-        let config = Self::clustered_or_standalone(&values);
+        let config = values.check_cluster_of_one().and_then(|()| Self::of(&values));
         let config = config.map_err(|why| file + &values.redact(&why))?;
         Ok(Self {
             default_shards_max: sources.default_shards_max.unwrap_or(usize::MAX),
@@ -276,23 +276,6 @@ impl Config {
             file: sources.file.clone(),
             ..config
         })
-    }
-
-    /// Builds the configuration with its `process.roles`. If a single node with both the broker and
-    /// the controller role cannot work as a KRaft cluster and has not formed one yet, it may fall
-    /// back to a standalone broker with a warning, because earlier releases ran such a
-    /// configuration that way.
-    fn clustered_or_standalone(values: &Values) -> Result<Self, String> {
-        let cause = match (values.cluster_obstacle(), Self::of(values)) {
-            (Some(cause), _) if values.may_stay_standalone() => cause,
-            (_, Err(cause)) if values.may_stay_standalone() && values.has_data() => cause,
-            (_, result) => return result,
-        };
-        let values = values.clone().without_roles();
-        values.warn(format!(
-            "This node runs as a standalone broker, which no other node can join: {cause}."
-        ));
-        Self::of(&values).map_err(|why| if why == cause { why } else { format!("{cause}; {why}") })
     }
 
     /// Converts the validated setting values into the typed configuration, and checks the settings

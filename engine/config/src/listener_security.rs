@@ -136,8 +136,7 @@ impl Values {
             .or_else(|| inline("").filter(|_| is_sole_source))
             .unwrap_or(Ok(Vec::new()))?;
         let is_custom = |Login { module, .. }: &Login| {
-            module.contains('.')
-                && !module.starts_with("org.apache.kafka.common.security.")
+            !module.starts_with("org.apache.kafka.common.security.")
                 && !module.ends_with(".Krb5LoginModule")
         };
         if entries.iter().any(is_custom) {
@@ -343,8 +342,7 @@ impl Values {
 
 /// Merges the entries of the PLAIN module. The first entry that names a user wins, as in Kafka.
 fn plain_users(entries: Vec<Login>) -> Login {
-    // A module without a package is a short form that earlier releases accepted.
-    let is_plain = |entry: &Login| entry.module == PLAIN_MODULE || !entry.module.contains('.');
+    let is_plain = |entry: &Login| entry.module == PLAIN_MODULE;
     let options = entries.into_iter().rev().filter(is_plain).flat_map(|entry| entry.options);
     Login { module: PLAIN_MODULE.to_owned(), options: options.collect() }
 }

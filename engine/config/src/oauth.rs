@@ -69,8 +69,6 @@ impl KeySetConfig {
 /// The OAUTHBEARER entry among a listener's JAAS entries, or an entry without options.
 pub(super) fn oauth_login(mut entries: Vec<Login>) -> Login {
     let at = entries.iter().position(|entry| entry.module.ends_with("OAuthBearerLoginModule"));
-    // A module without a package is a short form that earlier releases accepted.
-    let at = at.or_else(|| entries.iter().rposition(|entry| !entry.module.contains('.')));
     let empty = || Login { module: "OAuthBearerLoginModule".to_owned(), options: BTreeMap::new() };
     at.map_or_else(empty, |at| entries.swap_remove(at))
 }

@@ -151,7 +151,7 @@ mod tests {
             let error = config(&text).unwrap_err();
             assert!(error.contains(expected), "{text}: {error}");
         }
-        // Without a store URL, these settings must stay accepted, as they were in earlier releases.
+        // Kafka's files have these settings, which have no effect without a store URL.
         assert!(config(&format!("{PLUG_IN} log.local.retention.ms=9 log.retention.ms=8")).is_ok());
         let local = config(&format!("{SYSTEM_ENABLE}=true {PLUG_IN}")).unwrap();
         assert!(local.warnings.iter().any(|one| one.contains(STORE_URL)), "{:?}", local.warnings);

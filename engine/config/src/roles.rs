@@ -307,7 +307,7 @@ impl Values {
         let metadata_dir = self.text("metadata.log.dir");
         Ok(ControllerConfig {
             listener_users: self.controller_users(&listener)?,
-            extra_listeners: self.extra_listeners(&listener),
+            extra_listeners: self.extra_listeners(&listener)?,
             listener_security: self.listener_security(&listener)?,
             to_controllers: self.client_security(
                 &listener.name,
@@ -351,9 +351,8 @@ impl Values {
         Ok(users)
     }
 
-    /// The controller listeners after the first. One that is unusable causes only a warning, because
-    /// release 0.3.0 ignored them.
-    fn extra_listeners(&self, first: &ListenerSetting) -> Vec<ExtraListener> {
+    /// The controller listeners after the first.
+    fn extra_listeners(&self, first: &ListenerSetting) -> Result<Vec<ExtraListener>, String> {
         let entry = |setting: &str, name: &str| {
             let mut entries = self.list(setting).into_iter();
             entries.find(|entry| listener_name(entry).eq_ignore_ascii_case(name))
@@ -377,12 +376,10 @@ impl Values {
                 let security = self.listener_security(&setting)?;
                 Ok(ExtraListener { users: self.controller_users(&setting)?, security, setting })
             };
-            match build() {
-                Ok(listener) => found.push(listener),
-                Err(why) => self.warn(self.redact(&format!("{bound} is not served: {why}."))),
-            }
+            let listener = build().map_err(|why| format!("cannot serve {bound}: {why}"))?;
+            found.push(listener);
         }
-        found
+        Ok(found)
     }
 
     pub(crate) fn member(
@@ -453,16 +450,13 @@ impl Values {
                     format!("{by_protocol}={protocol}: no listener uses that protocol")
                 })
             }
-            ("", None) => {
-                // Kafka's default is the PLAINTEXT listener. Earlier releases used the first
-                // listener, so the first is preferred if this node has credentials for it.
-                let is_usable = |one: &&ListenerSetting| {
-                    self.client_security(&one.name, one.protocol, TO_BROKERS).is_ok()
-                };
-                let found =
-                    listeners.first().filter(is_usable).or(named(PLAINTEXT)).or(listeners.first());
-                found.ok_or_else(|| "listeners has no listener for clients; add one".to_owned())
-            }
+            ("", None) => match listeners {
+                [] => Err("listeners has no listener for clients; add one".to_owned()),
+                [only] => Ok(only),
+                _ => named(PLAINTEXT).ok_or_else(|| {
+                    format!("no listener is named {PLAINTEXT}; choose the one for traffic between brokers with {by_name}")
+                }),
+            },
             (name, protocol) => {
                 let found = named(name)
                     .ok_or_else(|| format!("{by_name}={name}: there is no such listener"))?;

@@ -146,7 +146,7 @@ settings! {
      as INTERNAL:PLAINTEXT,EXTERNAL:SASL_SSL.";
     "inter.broker.listener.name" = "", Text("NAME"),
     "Listener for traffic between brokers, which every broker must have. If \
-     empty, the first listener is used.";
+     empty, PLAINTEXT or the only listener is used.";
     "security.inter.broker.protocol" = "PLAINTEXT", Text("PROTOCOL"),
     "If set, brokers communicate through the first listener with this security protocol. This is \
      an alternative to inter.broker.listener.name.";

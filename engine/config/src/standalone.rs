@@ -87,21 +87,23 @@ impl Values {
         self.list("log.dirs").iter().any(|dir| Path::new(dir).join(name).exists())
     }
 
-    /// Whether this node may keep running as a standalone broker: it is both a broker and the only
-    /// controller, and it has not formed a cluster yet.
-    pub(super) fn may_stay_standalone(&self) -> bool {
-        self.roles().is_ok_and(|roles| roles.broker && roles.controller)
+    /// Refuses to form a cluster of one node that could never serve a client. That step would convert
+    /// a standalone broker's data permanently.
+    pub(super) fn check_cluster_of_one(&self) -> Result<(), String> {
+        let is_forming = self.roles().is_ok_and(|roles| roles.broker && roles.controller)
             && self.is_sole_controller()
-            && !self.has_file(MEMBER_OF)
-    }
-
-    /// Whether a broker has used the log directories before.
-    pub(super) fn has_data(&self) -> bool {
-        self.has_file("superblock.0") || self.has_file("superblock.1")
+            && !self.has_file(MEMBER_OF);
+        match self.cluster_obstacle().filter(|_| is_forming) {
+            Some(cause) => Err(format!(
+                "this node cannot form a cluster, because {cause}; correct that, or set \
+                 {STANDALONE}=true to run a standalone broker"
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Why a single node cannot work as a cluster, although it works as a standalone broker.
-    pub(super) fn cluster_obstacle(&self) -> Option<String> {
+    fn cluster_obstacle(&self) -> Option<String> {
         if !self.text("weir.shadow.of").is_empty() || self.flag("weir.shards.as.brokers") {
             return Some(
                 "weir.shadow.of and weir.shards.as.brokers need a standalone broker".into(),

@@ -216,14 +216,31 @@ fn a_file_that_asks_for_replication_does_not_run_standalone() {
 }
 
 #[test]
-fn a_single_node_that_cannot_be_a_cluster_keeps_running_standalone() {
-    assert_warns(&format!("{COMBINED}weir.shards.as.brokers=true"), "standalone");
-    assert_warns(&format!("{COMBINED}authorizer.class.name=StandardAuthorizer"), "User:ANONYMOUS");
+fn single_node_that_cannot_form_a_cluster_is_refused_unless_it_is_standalone() {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
-    let text = format!("{COMBINED}inter.broker.listener.name=X\nlog.dirs={}", dir.path().display());
-    assert_refused(&text, "inter.broker.listener.name");
     std::fs::write(dir.path().join("superblock.0"), "").unwrap();
-    assert_warns(&text, "inter.broker.listener.name");
+    for (setting, cause) in [
+        ("weir.shards.as.brokers=true", "weir.standalone=true"),
+        ("authorizer.class.name=StandardAuthorizer", "User:ANONYMOUS"),
+        ("inter.broker.listener.name=X", "inter.broker.listener.name"),
+    ] {
+        let text = format!("{COMBINED}{setting}\nlog.dirs={}", dir.path().display());
+        assert_refused(&text, cause);
+        assert!(read(&format!("{text}\nweir.standalone=true")).unwrap().member.is_none());
+    }
+}
+
+#[test]
+fn brokers_use_the_plaintext_listener_by_default_or_else_the_only_one() {
+    let with = |listeners: &str| {
+        format!(
+            "{COMBINED}listeners={listeners},CONTROLLER://:9\nlistener.security.protocol.map=\
+             A:PLAINTEXT,B:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT"
+        )
+    };
+    let chosen = |listeners| read(&with(listeners)).unwrap().member.unwrap().listener;
+    assert_eq!([chosen("A://:1,PLAINTEXT://:2"), chosen("A://:1")], ["PLAINTEXT", "A"]);
+    assert_refused(&with("A://:1,B://:2"), "inter.broker.listener.name");
 }
 
 #[test]
@@ -234,6 +251,10 @@ fn sasl_plain_users_come_only_from_the_listeners_jaas_config_and_plain_login_mod
     assert!(read(&bare).is_ok());
     assert_refused(&format!("{bare}listener.name.a.plain.sasl.jaas.config={PLAIN};"), "listener B");
     assert_refused(&format!("{sasl}sasl.jaas.config=x.Ldap required user_a=b;"), "custom login");
+    assert_refused(
+        &format!("{sasl}sasl.jaas.config=PlainLoginModule required user_a=b;"),
+        "use org.apache",
+    );
 }
 
 #[test]

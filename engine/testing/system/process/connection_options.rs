@@ -71,7 +71,8 @@ fn flags_environment_profiles_and_command_config_select_the_cluster_by_precedenc
 
 #[test]
 fn client_properties_override_the_file_and_no_output_has_their_secrets() {
-    let jaas = "--override=listener.name.plaintext.plain.sasl.jaas.config=PlainLoginModule \
+    let jaas = "--override=listener.name.plaintext.plain.sasl.jaas.config=\
+                org.apache.kafka.common.security.plain.PlainLoginModule \
                 required user_alice=\"hunter2\";";
     let protocols = "--listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT";
     let (home, broker) =
