@@ -175,8 +175,7 @@ impl Security {
     pub fn to_registry(&self, request: HttpRequest) -> Result<HttpRequest, String> {
         let proxies = Proxies::of(&|name| self.for_registry.get(name).cloned())?;
         proxies.warnings.iter().for_each(|warning| transport::warn(warning));
-        // Releases up to 0.2.0 reached a registry directly, whatever the environment said.
-        let request = request.preferably_through(proxies).trust_remedy(REGISTRY_REMEDY);
+        let request = request.through(proxies).trust_remedy(REGISTRY_REMEDY);
         request.with_tls(ServiceTls::new(Service::SchemaRegistry, &self.for_registry))
     }
 

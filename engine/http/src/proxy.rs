@@ -39,8 +39,6 @@ pub struct Proxies {
     for_http: Option<Proxy>,
     for_https: Option<Proxy>,
     exceptions: Vec<String>,
-    /// Whether the proxies come from the JVM options or the variables, and not from the setting.
-    pub(crate) is_inherited: bool,
     /// A sentence for each variable that is ignored because it names no usable proxy.
     pub warnings: Vec<String>,
 }
@@ -93,7 +91,6 @@ impl Proxies {
             }
             return Ok(proxies);
         }
-        proxies.is_inherited = true;
         [proxies.for_http, proxies.for_https] =
             [("http", 80), ("https", 443)].map(|(scheme, port)| {
                 let of_jvm = given(jvm(&format!("{scheme}.proxyHost"))).map(|host| {

@@ -7,10 +7,10 @@ use crate::error::{ConnectError, Error};
 use crate::proxy::Proxies;
 use crate::url::{Url, percent_encoded};
 use runtime::buffer::SharedBytes;
-use runtime::clock::{self, Nanos};
+use runtime::clock;
 use runtime::timer;
 use std::io::ErrorKind;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use transport::{ServiceTls, TRUSTSTORE_REMEDY, describe_error};
 
@@ -55,20 +55,12 @@ pub struct HttpRequest {
     retries_max: u32,
     response_bytes_max: usize,
     proxies: Arc<Proxies>,
-    /// Present if the proxy is optional. Clones share the first route that reached the server.
-    route: Option<Arc<OnceLock<Route>>>,
     /// `None` means the system's truststore.
     tls: Option<Result<ServiceTls, String>>,
     /// Whether the server may have been sent a secret, which its error text could repeat.
     has_secret: bool,
     /// The advice for a certificate that is not trusted.
     trust_remedy: Option<&'static str>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Route {
-    Proxy,
-    Direct,
 }
 
 struct Response {
@@ -95,7 +87,6 @@ impl HttpRequest {
             retries_max: RETRIES_MAX,
             response_bytes_max: RESPONSE_BYTES_MAX,
             proxies: Arc::default(),
-            route: None,
             has_secret,
             tls: None,
             trust_remedy: None,
@@ -143,14 +134,6 @@ impl HttpRequest {
         Self { proxies: Arc::new(proxies), ..self }
     }
 
-    /// As `through`, but connects directly, with a warning, if a proxy from the environment does not
-    /// reach the server. The proxy of `weir.http.proxy` is never bypassed.
-    #[must_use]
-    pub fn preferably_through(self, proxies: Proxies) -> Self {
-        let is_optional = proxies.is_inherited && proxies.of_server(&self.url).is_some();
-        Self { route: is_optional.then(Arc::default), ..self.through(proxies) }
-    }
-
     /// Disables retries, for a caller that has its own backoff.
     #[must_use]
     pub fn without_retries(self) -> Self {
@@ -182,40 +165,8 @@ impl HttpRequest {
     ///
     /// # Errors
     /// The server is unreachable, too slow, or responds with an error.
-    pub async fn send(self) -> Result<String, RequestFailure> {
+    pub async fn send(mut self) -> Result<String, RequestFailure> {
         let until = clock::now() + self.timeout;
-        let Some(known) = self.route.clone() else { return self.send_until(until).await };
-        for route in [Route::Proxy, Route::Direct].into_iter().filter(|_| known.get().is_none()) {
-            let probe = self.clone().by(route).without_retries();
-            let result = Box::pin(probe.send_until(clock::now() + self.timeout / 3)).await;
-            let has_arrived = match result.as_ref().map_err(|failure| failure.status) {
-                Err(None) => false,
-                // These statuses may be the proxy's own.
-                Err(Some(403 | 407)) => route == Route::Direct,
-                _ => true,
-            };
-            if has_arrived {
-                if known.set(route).is_ok() && route == Route::Direct {
-                    let server = self.url.authority();
-                    transport::warn(&format!(
-                        "the request to {server} failed through the HTTP proxy, so this client \
-                         connects directly; add the host to no_proxy"
-                    ));
-                }
-                return result;
-            }
-        }
-        self.by(known.get().copied().unwrap_or(Route::Proxy)).send_until(until).await
-    }
-
-    fn by(self, route: Route) -> Self {
-        match route {
-            Route::Proxy => self,
-            Route::Direct => self.through(Proxies::default()),
-        }
-    }
-
-    async fn send_until(mut self, until: Nanos) -> Result<String, RequestFailure> {
         let (mut retries, mut redirects) = (0, 0);
         loop {
             let left = Duration::from_nanos(until.since(clock::now()));
