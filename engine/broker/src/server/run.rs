@@ -457,13 +457,8 @@ async fn shut_down(shard: &Rc<Shard>, dirs: Vec<DataDir>) -> Result<(bool, Vec<D
     {
         warning!("Failed to checkpoint high watermarks.", error = why);
     }
-    let catalogue = shard.catalogue();
-    let turn = catalogue.turns.take(());
-    turn.wait().await;
-    if let Err(error) = catalogue.store.compact(shard.log_dirs()).await {
-        warning!("Failed to rewrite the catalog, so older releases cannot open it.", error = error);
-    }
-    drop(turn);
+    // A change of the catalog that is in progress finishes before the shards stop.
+    shard.catalogue().turns.take(()).wait().await;
     for to in 1..shard.mailbox.shards() {
         clean &= shard.call(to, |shard| async move { stop(&shard).await }).await;
     }

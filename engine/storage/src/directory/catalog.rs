@@ -17,15 +17,13 @@ use std::sync::Arc;
 
 const MAGIC: &[u8; 8] = b"WEIRCATL";
 const VERSION: u32 = 6;
-/// A catalog is written in the oldest version that can express it, so that older releases can read
-/// it: 5 without ACLs or other metadata records, 4 if all partitions are local too, and 3 if no
-/// group has settings either.
-const VERSION_WITHOUT_RECORDS: u32 = 5;
-const VERSION_WITHOUT_PLACEMENT: u32 = 4;
-const VERSION_WITHOUT_GROUPS: u32 = 3;
-/// The oldest readable version. Version 3 added deleted topics, 4 group settings, 5 the list of
-/// local partitions, and 6 metadata records such as ACLs.
+/// The oldest readable version.
 const VERSION_MIN: u32 = 2;
+/// The versions that added the deleted topics, the groups, the local partitions and the records.
+const DELETED_SINCE: u32 = 3;
+const GROUPS_SINCE: u32 = 4;
+const PLACEMENT_SINCE: u32 = 5;
+const RECORDS_SINCE: u32 = 6;
 /// The number of catalog files (`catalog.0`, `catalog.1`) in each log directory.
 const COPIES: usize = 2;
 
@@ -283,21 +281,10 @@ impl Catalog {
         Some(failed)
     }
 
-    /// Encodes the catalog in the oldest format version that can express it. Returns `None` if a
-    /// string is too long.
+    /// Encodes the catalog. Returns `None` if a string is too long.
     pub(super) fn encode(&self) -> Option<Vec<u8>> {
         let mut out = MAGIC.to_vec();
-        let version = match (
-            self.secured.is_empty(),
-            self.local_partitions.is_empty(),
-            self.groups.is_empty(),
-        ) {
-            (true, true, true) => VERSION_WITHOUT_GROUPS,
-            (true, true, false) => VERSION_WITHOUT_PLACEMENT,
-            (true, false, _) => VERSION_WITHOUT_RECORDS,
-            (false, _, _) => VERSION,
-        };
-        out.extend_from_slice(&version.to_be_bytes());
+        out.extend_from_slice(&VERSION.to_be_bytes());
         out.extend_from_slice(&self.generation.to_be_bytes());
         out.extend_from_slice(&(self.directories.len() as u32).to_be_bytes());
         self.directories.iter().for_each(|id| out.extend_from_slice(&id.0));
@@ -307,27 +294,21 @@ impl Catalog {
         }
         out.extend_from_slice(&(self.deleted.len() as u32).to_be_bytes());
         self.deleted.iter().for_each(|id| out.extend_from_slice(&id.0));
-        if version >= VERSION_WITHOUT_PLACEMENT {
-            out.extend_from_slice(&(self.groups.len() as u32).to_be_bytes());
-            for (id, settings) in &self.groups {
-                put(&mut out, id)?;
-                put_settings(&mut out, settings)?;
-            }
+        out.extend_from_slice(&(self.groups.len() as u32).to_be_bytes());
+        for (id, settings) in &self.groups {
+            put(&mut out, id)?;
+            put_settings(&mut out, settings)?;
         }
-        if version >= VERSION_WITHOUT_RECORDS {
-            out.extend_from_slice(&(self.local_partitions.len() as u32).to_be_bytes());
-            for (id, here) in &self.local_partitions {
-                out.extend_from_slice(&id.0);
-                out.extend_from_slice(&(here.len() as u32).to_be_bytes());
-                here.iter().for_each(|index| out.extend_from_slice(&index.to_be_bytes()));
-            }
+        out.extend_from_slice(&(self.local_partitions.len() as u32).to_be_bytes());
+        for (id, here) in &self.local_partitions {
+            out.extend_from_slice(&id.0);
+            out.extend_from_slice(&(here.len() as u32).to_be_bytes());
+            here.iter().for_each(|index| out.extend_from_slice(&index.to_be_bytes()));
         }
-        if version >= VERSION {
-            out.extend_from_slice(&(self.secured.len() as u32).to_be_bytes());
-            for record in self.secured.iter() {
-                out.extend_from_slice(&u32::try_from(record.len()).ok()?.to_be_bytes());
-                out.extend_from_slice(record);
-            }
+        out.extend_from_slice(&(self.secured.len() as u32).to_be_bytes());
+        for record in self.secured.iter() {
+            out.extend_from_slice(&u32::try_from(record.len()).ok()?.to_be_bytes());
+            out.extend_from_slice(record);
         }
         let crc = crc32c::checksum(&out);
         out.extend_from_slice(&crc.to_be_bytes());
@@ -379,16 +360,16 @@ impl Catalog {
         let generation = u64::from_be_bytes(take(rest, 8)?.try_into().ok()?);
         let (directories, topics) = (list(rest, directory_id)?, list(rest, topic)?);
         let mut catalog = Self { generation, directories, topics, ..Self::default() };
-        if version >= VERSION_WITHOUT_GROUPS {
+        if version >= DELETED_SINCE {
             catalog.deleted = list(rest, topic_id)?;
         }
-        if version >= VERSION_WITHOUT_PLACEMENT {
+        if version >= GROUPS_SINCE {
             catalog.groups = list(rest, |rest| Some((text(rest)?, settings(rest)?)))?;
         }
-        if version >= VERSION_WITHOUT_RECORDS {
+        if version >= PLACEMENT_SINCE {
             catalog.local_partitions = list(rest, |rest| Some((topic_id(rest)?, indexes(rest)?)))?;
         }
-        if version >= VERSION {
+        if version >= RECORDS_SINCE {
             catalog.secured = Arc::new(list(rest, record)?);
         }
         Some(catalog)
@@ -501,18 +482,20 @@ mod tests {
         let (topics, deleted) = ((1..5).map(topic).collect(), vec![TopicId([4; 16])]);
         let mut catalog =
             Catalog { generation, directories, topics, deleted, ..Catalog::default() };
-        let bytes = catalog.encode().unwrap();
-        assert_eq!(Catalog::decode(&bytes).as_ref(), Some(&catalog));
-        assert_eq!(bytes[8..12], VERSION_WITHOUT_GROUPS.to_be_bytes());
+        // An earlier version lacks the lists that later ones added, which are empty here.
+        let reads_as = |catalog: &Catalog, version: u32| {
+            let mut bytes = catalog.encode().unwrap();
+            bytes.truncate(bytes.len() - 4 * (1 + VERSION - version) as usize);
+            bytes[8..12].copy_from_slice(&version.to_be_bytes());
+            bytes.extend(crc32c::checksum(&bytes).to_be_bytes());
+            Catalog::decode(&bytes).as_ref() == Some(catalog)
+        };
+        assert!(reads_as(&catalog, DELETED_SINCE) && reads_as(&catalog, VERSION));
         let set = BTreeMap::from([("share.auto.offset.reset".to_owned(), "earliest".to_owned())]);
         catalog.groups.insert("g".to_owned(), set);
-        let bytes = catalog.encode().unwrap();
-        assert_eq!(Catalog::decode(&bytes).as_ref(), Some(&catalog));
-        assert_eq!((bytes[8..12].to_vec(), catalog.ids().count()), (vec![0, 0, 0, 4], 10));
+        assert!(reads_as(&catalog, GROUPS_SINCE) && catalog.ids().count() == 10);
         catalog.local_partitions.insert(topic(3).id, BTreeSet::from([1]));
-        let bytes = catalog.encode().unwrap();
-        assert_eq!(Catalog::decode(&bytes).as_ref(), Some(&catalog));
-        assert_eq!((bytes[8..12].to_vec(), catalog.ids().count()), (vec![0, 0, 0, 5], 8));
+        assert!(reads_as(&catalog, PLACEMENT_SINCE) && catalog.ids().count() == 8);
         catalog.secured = Arc::new(vec![vec![1, 18, 0], vec![2; 70_000]]);
         let bytes = catalog.encode().unwrap();
         assert_eq!(Catalog::decode(&bytes).as_ref(), Some(&catalog));

@@ -20,8 +20,8 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The catalog size from which changes are appended to its files. A smaller catalog is replaced as
-/// a whole, which older releases can read after a crash too.
+/// The catalog size from which changes are appended to its files. A smaller catalog takes at most
+/// two blocks, and is replaced as a whole.
 const APPEND_FROM_BYTES: u64 = 8 * 1024;
 /// The catalog files are rewritten once their appended changes exceed both this size and twice the
 /// size of the catalog itself.
@@ -125,18 +125,6 @@ impl CatalogStore {
         let mut catalog = self.catalog.borrow_mut();
         catalog.apply(self.appended.take());
         catalog.clone()
-    }
-
-    /// Rewrites the catalog files as a whole if they have appended changes, so that older releases
-    /// can read them.
-    ///
-    /// # Errors
-    /// The rewrite failed. The files still have every change.
-    pub async fn compact(&self, homes: &[Rc<LogDir>]) -> Result<(), StorageError> {
-        match self.sizes.get().is_some_and(|sizes| sizes.now > sizes.base) {
-            true => self.rewrite(self.snapshot(), homes, &Cell::new(false)).await,
-            false => Ok(()),
-        }
     }
 
     /// Rewrites the catalog files if one is corrupt, missing or outdated. Returns that file, with

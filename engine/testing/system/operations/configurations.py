@@ -208,7 +208,7 @@ def many_topics(d):
         assert error_of(admin.create_topics([NewTopic(name, 1, 1)])) is None
         if number == 380:
             assert error_of(admin.delete_topics(["topic-0"])) is None
-    # A catalog below 8 KiB, about 230 topics, is rewritten whole for older releases.
+    # A catalog below 8 KiB, about 230 topics, is rewritten whole.
     assert 0 < totals[7] - totals[6] < totals[3] - totals[2], totals
     assert set(admin.list_topics().topics) == set(names[1:])
     assert produce(client, names[-1], b"kept") is None
