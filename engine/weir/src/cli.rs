@@ -105,16 +105,10 @@ fn repair_command() -> Command {
                              partitions)",
                 ),
         )
-        .arg(
-            Arg::new("truncate")
-                .long("truncate")
-                .visible_alias("cut")
-                .action(ArgAction::SetTrue)
-                .help(
-                    "Truncate each corrupt partition before its first corrupt batch; \
+        .arg(Arg::new("truncate").long("truncate").action(ArgAction::SetTrue).help(
+            "Truncate each corrupt partition before its first corrupt batch; \
                              later records are lost, and their offsets are reused",
-                ),
-        )
+        ))
         .arg(
             Arg::new("empty-unreadable")
                 .long("empty-unreadable")
@@ -202,31 +196,5 @@ fn run(args: Vec<OsString>) -> ExitCode {
         ("remote", args) => remote::run(args),
         ("ui", args) => admin::ui::run(args),
         _ => admin::run(&matches).unwrap_or(ExitCode::from(2)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn parse(line: &str) -> clap::ArgMatches {
-        command().try_get_matches_from(line.split(' ')).unwrap()
-    }
-
-    #[test]
-    fn old_command_and_flag_names_parse_as_aliases_of_the_standard_names() {
-        for name in ["recover-quorum", "decide-alone"] {
-            let matches = parse(&format!("weir {name} dir"));
-            assert_eq!(matches.subcommand_name(), Some("recover-quorum"));
-        }
-        for flag in ["--truncate", "--cut"] {
-            let matches = parse(&format!("weir repair {flag} dir"));
-            assert!(matches.subcommand_matches("repair").unwrap().get_flag("truncate"));
-        }
-        for name in ["delete-records", "trim"] {
-            let matches = parse(&format!("weir topic {name} orders --partition 0 --offset 1"));
-            let topic = matches.subcommand_matches("topic").unwrap();
-            assert_eq!(topic.subcommand_name(), Some("delete-records"));
-        }
     }
 }

@@ -28,7 +28,6 @@ pub(crate) fn commands() -> [Command; 3] {
         .required(true)
         .value_parser(clap::value_parser!(PathBuf));
     let decide_alone = Command::new("recover-quorum")
-        .visible_alias("decide-alone")
         .about("Recover from permanent loss of the controller quorum by making one controller the \
              only voter")
         .long_about(

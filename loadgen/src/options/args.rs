@@ -106,7 +106,7 @@ pub(crate) struct Args {
     pub(crate) broker_config: Vec<String>,
     /// I/O back end of loadgen and of the embedded broker. auto uses io_uring and falls back to
     /// epoll where io_uring is denied [default: auto]
-    #[arg(long, alias = "weir.io", env = io::VARIABLE, value_name = "auto|uring|epoll", help_heading = "Cluster")]
+    #[arg(long, env = io::VARIABLE, value_name = "auto|uring|epoll", help_heading = "Cluster")]
     #[serde(serialize_with = "io::serialize")]
     pub(crate) io: Option<IoChoice>,
     /// Client ID sent in requests

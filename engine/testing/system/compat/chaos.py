@@ -212,7 +212,7 @@ def whom():
     way = rng.randrange(3)
     try:
         if way == 0:
-            return int(next(row["value"] for row in rows("cluster", "describe") if row["what"] == "active controller"))
+            return int(next(row["value"] for row in rows("cluster", "describe") if row["name"] == "active controller"))
         if way == 1:
             return int(rows("topic", "describe", "written")[0]["partitions"][0]["leader"])
     except (AssertionError, StopIteration, KeyError, ValueError, subprocess.TimeoutExpired):

@@ -100,7 +100,7 @@ def active_controller():
     """The node.id of the one that decides."""
     command = [WEIR, "cluster", "describe", "--format", "json", "-b", ALL]
     rows = json.loads(subprocess.run(command, capture_output=True, check=True, timeout=30).stdout)
-    return next(row["value"] for row in rows if row["what"] == "active controller")
+    return next(row["value"] for row in rows if row["name"] == "active controller")
 
 
 def kill_a_controller(controllers):

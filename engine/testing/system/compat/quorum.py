@@ -80,8 +80,8 @@ def weir(*arguments):
 def voters():
     """Who votes, the active one first."""
     rows = json.loads(weir("cluster", "controllers", "--format", "json"))
-    active = next(row["controller"] for row in rows if row["role"] == "active")
-    return [active] + [row["controller"] for row in rows if row["role"] == "votes"]
+    active = next(row["controller"] for row in rows if row["role"] == "leader")
+    return [active] + [row["controller"] for row in rows if row["role"] == "follower"]
 
 
 def until_voters_are(wanted):
@@ -108,7 +108,7 @@ for node in NODES:
     start(node)
 until_voters_are(NODES)
 until("a topic", lambda: weir("topic", "create", "written", "--partitions", "3"))
-cluster_id = next(row["value"] for row in json.loads(weir("cluster", "describe", "--format", "json")) if row["what"] == "cluster id")
+cluster_id = next(row["value"] for row in json.loads(weir("cluster", "describe", "--format", "json")) if row["name"] == "cluster id")
 writer = Writer(ALL, "written", 3)
 writer.start()
 

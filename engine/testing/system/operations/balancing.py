@@ -54,7 +54,7 @@ def start_all(site, racks):
 
     def are_unfenced():
         rows = brokers(site)
-        return all(rows.get(number, {}).get("state") == "serves" for number in racks)
+        return all(rows.get(number, {}).get("state") == "unfenced" for number in racks)
 
     until("the brokers are unfenced", are_unfenced, 180)
 
@@ -84,7 +84,7 @@ def is_level(site, numbers):
     return (
         mean > 0
         and all(abs(size - mean) <= 0.15 * mean for size in sizes)
-        and all(row["lacks"] == 0 for row in rows.values())
+        and all(row["out_of_sync"] == 0 for row in rows.values())
         and all(row["replicas"] == 0 for number, row in rows.items() if number not in numbers)
     )
 

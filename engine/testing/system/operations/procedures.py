@@ -171,7 +171,7 @@ def one_name_for_three_controllers(site):
         node.start(*args, "--log.dirs", str(node.data))
     for node in site.running():
         rows = site.table("cluster", "describe", servers=node.ready().address)
-        assert {row["what"]: row["value"] for row in rows}["controllers"] == [1, 2, 3], rows
+        assert {row["name"]: row["value"] for row in rows}["controllers"] == [1, 2, 3], rows
 
 
 def a_full_disk_hands_over(site):

@@ -59,7 +59,7 @@ fn topic_commands_create_describe_alter_and_delete() {
     let partitions = shown[0]["partitions"].as_array().unwrap();
     assert_eq!((partitions.len(), &partitions[0]["end"]), (3, &Value::from(7)));
     assert!(partitions[0]["bytes"].as_i64().unwrap() > 700);
-    run_ok(&broker, "topic trim t --partition 0 --offset 5");
+    run_ok(&broker, "topic delete-records t --partition 0 --offset 5");
     let shown = json(&broker, "topic describe t");
     assert_eq!(shown[0]["partitions"][0]["start"], 5);
     let table = run_ok(&broker, "topic list");
@@ -92,7 +92,9 @@ fn config_commands_show_sources_and_alter_configs() {
     assert!(run_failing(&broker, "config set broker 1 node.id=2").contains("restart"));
     let all = json(&broker, "config describe topic t --all --documentation");
     assert!(all.as_array().unwrap().len() > 15);
-    assert!(all.as_array().unwrap().iter().all(|row| row["about"].as_str().unwrap().len() > 5));
+    assert!(
+        all.as_array().unwrap().iter().all(|row| row["documentation"].as_str().unwrap().len() > 5)
+    );
     let of_broker = json(&broker, "config describe broker 1");
     assert!(of_broker.to_string().contains("log.retention.ms"));
 }
@@ -217,13 +219,16 @@ fn cluster_commands_show_standalone_broker_as_healthy_cluster() {
     let reported = json(&broker, "cluster describe");
     let value = |what: &str| {
         let rows = reported.as_array().unwrap();
-        rows.iter().find(|row| row["what"] == what).map(|row| row["value"].clone()).unwrap()
+        rows.iter().find(|row| row["name"] == what).map(|row| row["value"].clone()).unwrap()
     };
     assert_eq!((value("brokers"), value("partitions")), (Value::from(1), Value::from(3)));
-    assert_eq!(value("partitions that lack replicas"), 0);
+    assert_eq!(value("under-replicated partitions"), 0);
     assert!(value("features").as_array().unwrap().contains(&Value::from("transaction.version=2")));
     let brokers = json(&broker, "cluster brokers");
-    assert_eq!((&brokers[0]["leads"], &brokers[0]["state"]), (&Value::from(3), &"serves".into()));
+    assert_eq!(
+        (&brokers[0]["leaders"], &brokers[0]["state"]),
+        (&Value::from(3), &"unfenced".into())
+    );
     assert_eq!(json(&broker, "cluster partitions t").as_array().unwrap().len(), 3);
     assert_eq!(json(&broker, "cluster partitions --under-replicated"), serde_json::json!([]));
     assert_eq!(json(&broker, "cluster partitions --under-min-isr"), serde_json::json!([]));
@@ -278,7 +283,7 @@ fn log_dir_is_drained_while_producer_keeps_writing() {
     // The move is throttled, then cancelled, then started again just before the broker is killed.
     for (to, coming) in [(&new, 1), (&old, 0), (&new, 1)] {
         run_ok(&broker, &format!("cluster move 1 {to} --topic t --partitions 0"));
-        assert_eq!(each(&broker, "coming"), [0, coming]);
+        assert_eq!(each(&broker, "future_replicas"), [0, coming]);
     }
     broker.kill_and_restart_with(&[&both]);
     assert_eq!(each(&broker, "partitions"), [3, 0]);

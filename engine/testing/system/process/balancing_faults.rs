@@ -25,7 +25,7 @@ fn brokers(count: i32, flags: impl Fn(i32) -> Vec<String>) -> Cluster {
     cluster.start();
     eventually("all brokers are unfenced", || {
         let all = rows(&cluster.nodes[0].address, "cluster brokers");
-        all.iter().filter(|row| row["state"] == "serves").count() == count as usize
+        all.iter().filter(|row| row["state"] == "unfenced").count() == count as usize
     });
     cluster
 }

@@ -83,8 +83,8 @@ fn wait_for_voters(cluster: &Cluster, wanted: &[i64]) -> i64 {
             let of = rows.iter().filter(|row| roles.iter().any(|role| row["role"] == *role));
             of.filter_map(|row| row["controller"].as_i64()).collect()
         };
-        match are(&["active"])[..] {
-            [active] if are(&["active", "votes"]) == wanted => Ok(active),
+        match are(&["leader"])[..] {
+            [active] if are(&["leader", "follower"]) == wanted => Ok(active),
             _ => Err(rows),
         }
     })
@@ -175,7 +175,7 @@ fn cluster_grows_from_one_node_and_changes_voters() {
     std::fs::remove_dir_all(cluster.nodes[0].data()).unwrap();
     on_any_broker(&cluster, |client| ensure_topic(client, "u", 1));
     spawn_through(&mut cluster, 0, 2);
-    let has_all = |row: &Value| row["role"] == "votes" && row["behind"].as_i64() == Some(0);
+    let has_all = |row: &Value| row["role"] == "follower" && row["lag"].as_i64() == Some(0);
     eventually("controller 1 rejoins the quorum", || {
         rows(&cluster, &["controllers"]).iter().any(|row| row["controller"] == 1 && has_all(row))
     });
@@ -205,9 +205,7 @@ fn last_controller_recovers_quorum_on_operator_command() {
     });
     on_any_broker(&cluster, |client| ensure_topic(client, "t", 1));
     eventually("controller 1 has caught up", || {
-        rows(&cluster, &["controllers"])
-            .iter()
-            .any(|row| row["controller"] == 1 && row["behind"] == 0)
+        rows(&cluster, &["controllers"]).iter().any(|row| row["controller"] == 1 && row["lag"] == 0)
     });
     let offset = on_any_broker(&cluster, |client| match client.produce("t", -1, &batch(3, 100)) {
         Some((0, offset)) => Some(offset),
@@ -215,7 +213,7 @@ fn last_controller_recovers_quorum_on_operator_command() {
     });
     let recover_quorum = |cluster: &Cluster, more: &[&str]| {
         let mut command = Command::new(WEIR);
-        let output = command.arg("decide-alone").arg(cluster.nodes[0].data()).args(more);
+        let output = command.arg("recover-quorum").arg(cluster.nodes[0].data()).args(more);
         let output = output.output().unwrap();
         let reported = [output.stdout, output.stderr].concat();
         (output.status.success(), String::from_utf8(reported).unwrap())
@@ -348,7 +346,7 @@ fn sole_replica_on_new_disk_leads_only_after_unclean_election() {
         lost.for_each(|disk| std::fs::remove_dir_all(disk).unwrap());
         cluster.nodes[1].restart();
         eventually("broker 2 is unfenced", || {
-            rows(&cluster, &["brokers"]).get(1).is_some_and(|row| row["state"] == "serves")
+            rows(&cluster, &["brokers"]).get(1).is_some_and(|row| row["state"] == "unfenced")
         });
         assert_eq!(
             rows(&cluster, &["partitions", "--offline"]).len(),

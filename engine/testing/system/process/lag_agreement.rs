@@ -18,7 +18,7 @@ const COMMIT_EMPTY: &str = "group reset-offsets @ --topic @:1 --to-latest --exec
 const CASES: [Case; 6] = [
     ("all", &["group reset-offsets @ --topic @ --to-latest --execute"], Some(0), 0, "current"),
     ("empty", &["group reset-offsets @ --topic @:0 --to-latest --execute"], Some(0), 0, "current"),
-    ("trimmed", &[COMMIT_EMPTY, "topic trim @ -p 0 -o 20"], Some(0), 0, "current"),
+    ("trimmed", &[COMMIT_EMPTY, "topic delete-records @ -p 0 -o 20"], Some(0), 0, "current"),
     (
         "late",
         &["group reset-offsets @ --topic @:0 --to-offset 5 --execute"],

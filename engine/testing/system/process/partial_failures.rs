@@ -72,7 +72,7 @@ fn lag_includes_records_that_were_deleted_before_the_group_read_them() {
     text(at, "topic create t -p 1", "");
     text(at, "produce t", &numbers(0..100));
     text(at, "group reset-offsets g --topic t --to-offset 10 --execute", "");
-    text(at, "topic trim t -p 0 -o 100", "");
+    text(at, "topic delete-records t -p 0 -o 100", "");
     for command in ["group describe g", "group lag g"] {
         let row = &rows(at, command)[0];
         assert_eq!([&row["lag"], &row["deleted_unread"]], [90, 90], "{row}");

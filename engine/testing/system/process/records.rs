@@ -310,7 +310,7 @@ fn repair_truncation_reports_and_quarantines_tail_cache_data() {
     let mut bytes = std::fs::read(&log).unwrap();
     bytes[2 * good.len() + 100] ^= 0xff;
     std::fs::write(&log, &bytes).unwrap();
-    let message = repair(&["--cut"]);
+    let message = repair(&["--truncate"]);
     assert!(message.contains("a copy is in"), "{message}");
     let mut kept = inside(dir.join("quarantine")).flat_map(inside);
     let copy = kept.find(|path| path.extension().is_some_and(|end| end == "memory")).unwrap();
@@ -369,7 +369,7 @@ fn broker_without_usable_shared_memory_starts_and_loses_nothing() {
     }
 }
 
-/// `repair --cut` keeps the truncated part of the active segment in quarantine. The repair also
+/// `repair --truncate` keeps the truncated part of the active segment in quarantine. The repair also
 /// completes on a directory with an older format version.
 #[test]
 fn repair_keeps_truncated_data_in_quarantine() {
@@ -398,7 +398,7 @@ fn repair_keeps_truncated_data_in_quarantine() {
         std::fs::write(&copy, &block).unwrap();
     }
     let repaired =
-        testkit::Command::new(WEIR).args(["repair", "--cut"]).arg(&dir).output().unwrap();
+        testkit::Command::new(WEIR).args(["repair", "--truncate"]).arg(&dir).output().unwrap();
     let message = String::from_utf8_lossy(&repaired.stdout).into_owned();
     assert!(repaired.status.success(), "{message}{}", String::from_utf8_lossy(&repaired.stderr));
     assert!(

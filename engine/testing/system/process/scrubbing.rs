@@ -71,7 +71,7 @@ fn standalone_broker_reports_corrupt_offsets_until_those_records_are_deleted() {
     let report = Running::start(at, "cluster health").finish(b"");
     let table = String::from_utf8(report.stdout).unwrap();
     assert!(!report.status.success() && table.contains("t-0 offsets 40 to 49"), "{table}");
-    text(at, "topic trim t -p 0 -o 60", "");
+    text(at, "topic delete-records t -p 0 -o 60", "");
     eventually("the finding is gone", || health(at).0 == Some(0));
 }
 
@@ -112,7 +112,7 @@ fn repair_ignores_corruption_in_deleted_records() {
     broker.write(20);
     broker.restart(|_| String::new());
     flip_record(&broker);
-    text(&broker.process.address, "topic trim t -p 0 -o 50", "");
+    text(&broker.process.address, "topic delete-records t -p 0 -o 50", "");
     broker.process.stop();
     let (code, output) = repair(broker.dir.path(), &["--truncate"]);
     assert!(code == Some(0) && !output.contains("t-0"), "{output}");

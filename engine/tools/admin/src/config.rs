@@ -108,8 +108,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             let mut entries = entries(cluster, kind, &name, documentation).await?;
             entries.sort_by(|a, b| a.name.cmp(&b.name));
             let columns = ["NAME", "VALUE", "SOURCE", "READ-ONLY", "DOCUMENTATION"];
-            let mut view = View::new(&columns[..if documentation { 5 } else { 4 }])
-                .legacy_key("DOCUMENTATION", "about");
+            let mut view = View::new(&columns[..if documentation { 5 } else { 4 }]);
             for entry in entries {
                 if all || entry.config_source != SOURCE_DEFAULT {
                     let mut row = vec![

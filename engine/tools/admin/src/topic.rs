@@ -74,7 +74,7 @@ pub(crate) enum Verb {
         if_exists: bool,
     },
     /// Delete the records of a partition below an offset
-    #[command(name = "delete-records", visible_alias = "trim")]
+    #[command(name = "delete-records")]
     Trim {
         /// Topic name
         topic: String,

@@ -16,47 +16,12 @@ pub(crate) enum Format {
 pub struct View {
     columns: Vec<&'static str>,
     rows: Vec<Vec<Value>>,
-    /// Additional JSON keys, each with the index of the column that it repeats.
-    legacy_keys: Vec<(&'static str, usize)>,
-    /// A column, a published JSON value in it, and the term that tables show instead.
-    terms: Vec<(&'static str, &'static str, &'static str)>,
 }
 
 impl View {
     /// A view with these columns and no rows.
     pub fn new(columns: &[&'static str]) -> Self {
-        Self {
-            columns: columns.to_vec(),
-            rows: Vec::new(),
-            legacy_keys: Vec::new(),
-            terms: Vec::new(),
-        }
-    }
-
-    /// Repeats `column`, if the view has it, under the JSON key that earlier releases used.
-    pub(crate) fn legacy_key(mut self, column: &str, key: &'static str) -> Self {
-        let index = self.columns.iter().position(|name| *name == column);
-        self.legacy_keys.extend(index.map(|index| (key, index)));
-        self
-    }
-
-    /// Shows a value of `column` as Kafka's term in tables. JSON keeps the value.
-    pub(crate) fn term(
-        mut self,
-        column: &'static str,
-        value: &'static str,
-        term: &'static str,
-    ) -> Self {
-        self.terms.push((column, value, term));
-        self
-    }
-
-    fn table_cells(&self, row: &[Value]) -> Vec<String> {
-        let cell = |(column, value): (&&str, &Value)| {
-            let term = self.terms.iter().find(|(name, json, _)| name == column && value == json);
-            term.map_or_else(|| plain(value), |(.., term)| (*term).to_owned())
-        };
-        self.columns.iter().zip(row).map(cell).collect()
+        Self { columns: columns.to_vec(), rows: Vec::new() }
     }
 
     /// Adds a row with one cell for each column.
@@ -75,16 +40,15 @@ impl View {
         let key = |column: &str| column.to_lowercase().replace('-', "_");
         let object = |row: &Vec<Value>| {
             let pairs = self.columns.iter().zip(row).map(|(c, v)| (key(c), v.clone()));
-            let legacy =
-                self.legacy_keys.iter().map(|&(key, at)| (key.to_owned(), row[at].clone()));
-            Value::Object(pairs.chain(legacy).collect::<Map<_, _>>())
+            Value::Object(pairs.collect::<Map<_, _>>())
         };
         Value::Array(self.rows.iter().map(object).collect())
     }
 
     /// Formats the rows as a table with aligned columns. Numeric columns are right-aligned.
     pub fn table(&self) -> String {
-        let shown: Vec<Vec<String>> = self.rows.iter().map(|row| self.table_cells(row)).collect();
+        let shown: Vec<Vec<String>> =
+            self.rows.iter().map(|row| row.iter().map(plain).collect()).collect();
         let width = |at: usize| {
             let cells = shown.iter().map(|row| row[at].chars().count());
             cells.chain([self.columns[at].len()]).max().unwrap_or(0)
@@ -165,14 +129,6 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_legacy_key_appears_only_in_json() {
-        let mut view = View::new(&["ID", "LAG"]).legacy_key("LAG", "behind");
-        view.row(vec![json!(1), json!(7)]);
-        assert_eq!(view.table(), "ID  LAG\n 1    7\n");
-        assert_eq!(view.json(), json!([{"id": 1, "lag": 7, "behind": 7}]));
-    }
-
-    #[test]
     fn a_name_cannot_forge_a_row_and_json_keeps_it_exactly() {
         let mut view = View::new(&["GROUP"]);
         view.row(vec![json!("a\nb\u{9b}")]);
@@ -192,13 +148,5 @@ mod tests {
             "TOPIC        LOG-END-OFFSET\na-long-name               7\nb                         -\n"
         );
         assert_eq!(view.json()[0], json!({"topic": "a-long-name", "log_end_offset": 7}));
-    }
-
-    #[test]
-    fn a_term_changes_only_its_column_of_the_table() {
-        let mut view = View::new(&["RACK", "STATE"]).term("STATE", "away", "fenced");
-        view.row(vec!["away".into(), "away".into()]);
-        assert_eq!(view.table(), "RACK  STATE\naway  fenced\n");
-        assert_eq!(view.json()[0]["state"], "away");
     }
 }

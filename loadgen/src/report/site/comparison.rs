@@ -8,8 +8,7 @@ use super::standing::{Spread, Standing};
 use crate::numbers::{counted, thousands};
 use crate::report::charts::escape;
 use crate::report::html;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use std::fmt::Write as _;
 
 /// The metric whose charts are always visible.
@@ -20,19 +19,19 @@ pub(super) struct Comparison {
     title: String,
     sides: [String; 2],
     /// The cells of a table for the top of the page. The first row is the header.
-    #[serde(default, deserialize_with = "if_well_formed")]
+    #[serde(default)]
     summary: Vec<Vec<String>>,
-    #[serde(default, deserialize_with = "if_well_formed")]
+    #[serde(default)]
     version: Option<String>,
     commit: Option<String>,
-    #[serde(default, deserialize_with = "if_well_formed")]
+    #[serde(default)]
     sources: Option<String>,
     machine: Option<String>,
     command: Option<String>,
     #[serde(default)]
     notes: Vec<String>,
     /// One message for each load that has no rows because it failed.
-    #[serde(default, deserialize_with = "if_well_formed")]
+    #[serde(default)]
     failures: Vec<String>,
     rows: Vec<Row>,
 }
@@ -48,17 +47,10 @@ struct Row {
     /// False if the sides did different work, for example because one missed the rate.
     comparable: bool,
     /// The reason why the sides are not comparable.
-    #[serde(default, deserialize_with = "if_well_formed")]
+    #[serde(default)]
     caveat: Option<String>,
     /// The value of each round, per side. A round without a value is null.
     values: [Vec<Option<f64>>; 2],
-}
-
-/// Reads a key that 0.2.0 ignored, and that a user's file may therefore have with another type.
-fn if_well_formed<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(
-    input: D,
-) -> Result<T, D::Error> {
-    Ok(serde_json::from_value(Deserialize::deserialize(input)?).unwrap_or_default())
 }
 
 impl Row {

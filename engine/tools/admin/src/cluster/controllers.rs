@@ -39,32 +39,27 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
     };
     let end = quorum.current_voters.iter().map(|one| one.log_end_offset).max().unwrap_or_default();
     let mut view =
-        View::new(&["CONTROLLER", "ADDRESS", "ROLE", "LAG", "LAST-FETCH-AGE-MS", "DIRECTORY"])
-            .legacy_key("LAG", "behind")
-            .legacy_key("LAST-FETCH-AGE-MS", "silent_ms")
-            .term("ROLE", "active", "leader")
-            .term("ROLE", "votes", "follower")
-            .term("ROLE", "no vote", "observer");
+        View::new(&["CONTROLLER", "ADDRESS", "ROLE", "LAG", "LAST-FETCH-AGE-MS", "DIRECTORY"]);
     let mut row = |one: &QuorumReplica, role: &str| {
-        let behind = (one.log_end_offset >= 0).then_some(end - one.log_end_offset);
+        let lag = (one.log_end_offset >= 0).then_some(end - one.log_end_offset);
         let heard_ms = one.last_fetch_timestamp.max(one.last_caught_up_timestamp);
-        let silent_ms = (heard_ms >= 0).then(|| (now_ms(&quorum) - heard_ms).max(0));
+        let last_fetch_age_ms = (heard_ms >= 0).then(|| (now_ms(&quorum) - heard_ms).max(0));
         let directory = Some(one.replica_directory_id).filter(|id| *id != DirectoryId::ZERO);
         view.row(vec![
             json!(one.replica_id),
             json!(address(one.replica_id)),
             json!(role),
-            json!(behind),
-            json!(silent_ms),
+            json!(lag),
+            json!(last_fetch_age_ms),
             directory.map_or(Value::Null, |id| json!(id.to_string())),
         ]);
     };
     for voter in &quorum.current_voters {
-        row(voter, if voter.replica_id == quorum.leader_id { "active" } else { "votes" });
+        row(voter, if voter.replica_id == quorum.leader_id { "leader" } else { "follower" });
     }
     // Brokers are observers of the metadata log too, but only controllers report a directory ID.
     for one in quorum.observers.iter().filter(|one| one.replica_directory_id != DirectoryId::ZERO) {
-        row(one, "no vote");
+        row(one, "observer");
     }
     view.show(format);
     Ok(())

@@ -74,7 +74,7 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
         "FREE-BYTES",
         "CORDONED",
     ];
-    let mut view = View::new(&columns).legacy_key("FUTURE-REPLICAS", "coming");
+    let mut view = View::new(&columns);
     let (responses, mut failures) =
         ask_every_broker::<_, DescribeLogDirsResponse>(cluster, &DescribeLogDirsRequest::default())
             .await;

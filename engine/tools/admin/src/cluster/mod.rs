@@ -43,7 +43,7 @@ pub(crate) enum Verb {
     Health,
     /// Show the cluster id, controllers, feature levels and partition health
     Describe,
-    /// List brokers with their leader and replica counts; JSON reports a fenced broker as `away`
+    /// List brokers with their leader and replica counts
     Brokers,
     /// List the controller quorum: the leader, voters, observers and their lag
     Controllers,
@@ -174,20 +174,14 @@ async fn describe(cluster: &mut Cluster, format: Format) -> Result<(), String> {
         .filter(|one| one.level > 0)
         .map(|one| format!("{}={}", one.name, one.level))
         .collect();
-    const NO_CONTROLLER: &str = "none answers: all else is what a broker heard last";
-    let mut view = View::new(&["NAME", "VALUE"])
-        .legacy_key("NAME", "what")
-        .term("NAME", "brokers away", "fenced brokers")
-        .term("NAME", "partitions that lack replicas", "under-replicated partitions")
-        .term("NAME", "partitions not led by their first replica", "non-preferred leaders")
-        .term("VALUE", NO_CONTROLLER, "none responds; the other rows may be stale");
-    let mut add_row = |what: &str, value: Value| view.row(vec![json!(what), value]);
+    let mut view = View::new(&["NAME", "VALUE"]);
+    let mut add_row = |name: &str, value: Value| view.row(vec![json!(name), value]);
     add_row("cluster id", json!(id));
     add_row("brokers", json!(brokers.iter().filter(|broker| !broker.is_fenced).count()));
-    add_row("brokers away", json!(brokers.iter().filter(|broker| broker.is_fenced).count()));
+    add_row("fenced brokers", json!(brokers.iter().filter(|broker| broker.is_fenced).count()));
     let controllers = quorum(cluster).await;
     if controllers.is_err() {
-        add_row("active controller", json!(NO_CONTROLLER));
+        add_row("active controller", json!("none responds; the other rows may be stale"));
     }
     if let Ok(Some(quorum)) = &controllers {
         let voters: Vec<i32> = quorum.current_voters.iter().map(|one| one.replica_id).collect();
@@ -199,13 +193,13 @@ async fn describe(cluster: &mut Cluster, format: Format) -> Result<(), String> {
     add_row("partitions without leader", json!(count(&|one| one.leader_id < 0)));
     add_row("partitions under min.insync.replicas", json!(under_min_isr));
     add_row(
-        "partitions that lack replicas",
+        "under-replicated partitions",
         json!(count(&|one| !out_of_sync_replicas(one).is_empty())),
     );
     let is_elsewhere = |one: &MetadataPartition| {
         one.leader_id >= 0 && one.replica_nodes.first() != Some(&one.leader_id)
     };
-    add_row("partitions not led by their first replica", json!(count(&is_elsewhere)));
+    add_row("non-preferred leaders", json!(count(&is_elsewhere)));
     view.show(format);
     controllers.map(drop)
 }
@@ -216,11 +210,7 @@ async fn brokers(cluster: &mut Cluster, format: Format) -> Result<(), String> {
     let (sizes, failures) = sizes::by_broker(cluster).await;
     let columns =
         ["BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS", "OUT-OF-SYNC", "BYTES"];
-    let mut view = View::new(&columns)
-        .legacy_key("LEADERS", "leads")
-        .legacy_key("OUT-OF-SYNC", "lacks")
-        .term("STATE", "away", "fenced")
-        .term("STATE", "serves", "unfenced");
+    let mut view = View::new(&columns);
     for broker in brokers {
         let id = broker.broker_id;
         let count =
@@ -230,7 +220,7 @@ async fn brokers(cluster: &mut Cluster, format: Format) -> Result<(), String> {
             json!(id),
             json!(format!("{}:{}", broker.host, broker.port)),
             json!(broker.rack),
-            json!(if broker.is_fenced { "away" } else { "serves" }),
+            json!(if broker.is_fenced { "fenced" } else { "unfenced" }),
             json!(count(&|one| one.leader_id == id)),
             json!(count(&|one| one.replica_nodes.contains(&id))),
             json!(count(&|one| out_of_sync_replicas(one).contains(&id))),
@@ -277,8 +267,7 @@ async fn partitions(
         (!only.under_replicated || !out_of_sync_replicas(one).is_empty())
             && (!only.offline || one.leader_id < 0)
     };
-    let mut view = View::new(&["TOPIC", "PARTITION", "LEADER", "REPLICAS", "ISR", "OUT-OF-SYNC"])
-        .legacy_key("OUT-OF-SYNC", "lacks");
+    let mut view = View::new(&["TOPIC", "PARTITION", "LEADER", "REPLICAS", "ISR", "OUT-OF-SYNC"]);
     for ((topic, index), one) in all.iter().filter(|(_, one)| is_shown(one)) {
         view.row(vec![
             json!(topic),

@@ -174,19 +174,16 @@ async fn verify(
         }
     }
     let moving = ongoing(cluster).await?;
-    let mut view = View::new(&["TOPIC", "PARTITION", "STATE", "REPLICAS", "ADDING", "REMOVING"])
-        .legacy_key("ADDING", "coming")
-        .legacy_key("REMOVING", "going")
-        .term("STATE", "moves", "in progress");
+    let mut view = View::new(&["TOPIC", "PARTITION", "STATE", "REPLICAS", "ADDING", "REMOVING"]);
     let mut rest = Vec::new();
-    for ((topic, partition), [replicas, coming, going]) in &moving {
+    for ((topic, partition), [replicas, adding, removing]) in &moving {
         view.row(vec![
             json!(topic),
             json!(partition),
-            json!("moves"),
+            json!("in progress"),
             json!(replicas),
-            json!(coming),
-            json!(going),
+            json!(adding),
+            json!(removing),
         ]);
     }
     if let Some(plan) = plan {

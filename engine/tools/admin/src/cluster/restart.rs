@@ -176,9 +176,7 @@ fn print_caveats(node: i32, unreachable: Option<&String>, lacks_majority: bool) 
 }
 
 fn show(reasons: &Reasons, format: Format) {
-    let mut view = View::new(&["RESOURCE", "REASON"])
-        .legacy_key("RESOURCE", "what")
-        .legacy_key("REASON", "why");
+    let mut view = View::new(&["RESOURCE", "REASON"]);
     reasons.iter().for_each(|(what, why)| view.row(vec![json!(what), json!(why)]));
     view.show(format);
 }

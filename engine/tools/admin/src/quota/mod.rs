@@ -53,7 +53,6 @@ pub(crate) enum Verb {
         dry_run: DryRun,
     },
     /// Delete quotas of an entity, so that the next matching entity applies
-    #[command(visible_alias = "unset")]
     Delete {
         #[command(flatten)]
         entity: EntityFlags,
