@@ -150,93 +150,6 @@ pub(crate) fn holm(values: &[f64]) -> Vec<f64> {
     corrected
 }
 
-/// Non-negative least squares (Lawson, Hanson 1974): the x >= 0 that minimizes |A x - b|.
-pub(crate) fn nnls(rows: &[Vec<f64>], b: &[f64]) -> Vec<f64> {
-    let n = rows.first().map_or(0, Vec::len);
-    // Normalize the columns to length 1, because their magnitudes differ widely.
-    let scale: Vec<f64> = (0..n)
-        .map(|j| rows.iter().map(|row| row[j] * row[j]).sum::<f64>().sqrt().max(1e-300))
-        .collect();
-    let at = |i: usize, j: usize| rows[i][j] / scale[j];
-    let mut x = vec![0.0; n];
-    let mut passive = vec![false; n];
-    for _ in 0..10 * n + 10 {
-        let residual: Vec<f64> =
-            (0..b.len()).map(|i| b[i] - (0..n).map(|j| at(i, j) * x[j]).sum::<f64>()).collect();
-        let gradient = |j: usize| (0..b.len()).map(|i| at(i, j) * residual[i]).sum::<f64>();
-        let best = (0..n)
-            .filter(|j| !passive[*j])
-            .map(|j| (j, gradient(j)))
-            .max_by(|a, b| a.1.total_cmp(&b.1));
-        match best {
-            Some((j, slope)) if slope > 1e-10 => passive[j] = true,
-            _ => break,
-        }
-        loop {
-            let chosen: Vec<usize> = (0..n).filter(|j| passive[*j]).collect();
-            let Some(solved) = least_squares(&chosen, b, &at) else {
-                // The columns are linearly dependent, so drop the one that was added last.
-                if let Some((j, _)) = best {
-                    passive[j] = false;
-                }
-                break;
-            };
-            if solved.iter().all(|value| *value > 0.0) {
-                x.fill(0.0);
-                chosen.iter().zip(&solved).for_each(|(j, value)| x[*j] = *value);
-                break;
-            }
-            let mut step = 1.0f64;
-            for (j, value) in chosen.iter().zip(&solved) {
-                if *value <= 0.0 {
-                    step = step.min(x[*j] / (x[*j] - value).max(1e-300));
-                }
-            }
-            for (j, value) in chosen.iter().zip(&solved) {
-                x[*j] += step * (value - x[*j]);
-                if x[*j] <= 1e-12 {
-                    x[*j] = 0.0;
-                    passive[*j] = false;
-                }
-            }
-        }
-    }
-    x.iter().zip(&scale).map(|(value, scale)| value / scale).collect()
-}
-
-/// Solves the normal equations for the chosen columns, or returns `None` if they are linearly
-/// dependent.
-fn least_squares(
-    chosen: &[usize],
-    b: &[f64],
-    at: &impl Fn(usize, usize) -> f64,
-) -> Option<Vec<f64>> {
-    let k = chosen.len();
-    let mut m = vec![vec![0.0; k + 1]; k];
-    for (r, &j) in chosen.iter().enumerate() {
-        for (c, &l) in chosen.iter().enumerate() {
-            m[r][c] = (0..b.len()).map(|i| at(i, j) * at(i, l)).sum();
-        }
-        m[r][k] = (0..b.len()).map(|i| at(i, j) * b[i]).sum();
-    }
-    for column in 0..k {
-        let pivot =
-            (column..k).max_by(|a, b| m[*a][column].abs().total_cmp(&m[*b][column].abs()))?;
-        if m[pivot][column].abs() < 1e-9 {
-            return None;
-        }
-        m.swap(column, pivot);
-        for row in 0..k {
-            if row != column {
-                let factor = m[row][column] / m[column][column];
-                let source = m[column].clone();
-                m[row].iter_mut().zip(&source).for_each(|(to, from)| *to -= factor * from);
-            }
-        }
-    }
-    Some((0..k).map(|row| m[row][k] / m[row][row]).collect())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -290,28 +203,5 @@ mod tests {
             held += u32::from(low <= 500.0 && 500.0 <= high);
         }
         assert!(held >= 85, "{held} of 100");
-    }
-
-    #[test]
-    fn nnls_recovers_coefficients_and_keeps_them_non_negative() {
-        let mut random = Random::new(8);
-        let truth = [3e-6, 2e-9, 4e-5];
-        let rows: Vec<Vec<f64>> = (0..20)
-            .map(|_| {
-                let records = 1e5 + random.below(1_000_000) as f64;
-                vec![
-                    records,
-                    records * (100.0 + random.below(2000) as f64),
-                    random.below(20_000) as f64,
-                ]
-            })
-            .collect();
-        let b: Vec<f64> =
-            rows.iter().map(|row| row.iter().zip(truth).map(|(x, t)| x * t).sum::<f64>()).collect();
-        for (found, expected) in nnls(&rows, &b).iter().zip(truth) {
-            assert!((found / expected - 1.0).abs() < 1e-6, "{found} for {expected}");
-        }
-        let found = nnls(&[vec![1.0, 1.0], vec![1.0, 2.0], vec![1.0, 3.0]], &[3.0, 2.0, 1.0]);
-        assert!(found.iter().all(|value| *value >= 0.0) && found[1] == 0.0);
     }
 }

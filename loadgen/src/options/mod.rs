@@ -4,6 +4,7 @@
 mod amounts;
 pub(crate) mod applicability;
 pub(crate) mod args;
+pub(crate) mod client_flags;
 pub(crate) mod client_security;
 pub(crate) mod faults;
 pub(crate) mod feasibility;
@@ -14,6 +15,7 @@ pub(crate) mod kafka_perf;
 pub(crate) mod omb;
 pub(crate) mod outline;
 pub(crate) mod pids;
+mod plan_upgrade;
 pub(crate) mod properties;
 pub(crate) mod scenario;
 pub(crate) mod stored_plan;

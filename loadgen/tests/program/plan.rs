@@ -6,10 +6,18 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::sync::mpsc::{Receiver, channel};
 
-/// The path of a plan.json with the measurements of a single broker, as an earlier release stored
-/// them.
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/program/fixtures");
+/// The path of a plan.json with the measurements of a single broker.
 const EARLIER: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/program/fixtures/earlier-plan.json");
+    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/program/fixtures/plan-919a7f9.json");
+/// The release that wrote each stored plan, the plan's target rate, and its number of runs.
+const STORED: [(&str, f64, usize); 5] = [
+    ("7b6f476", 50000.0, 15),
+    ("919a7f9", 50000.0, 15),
+    ("e4b4a877", 4882.8125, 10),
+    ("a0a89e1b", 4882.8125, 0),
+    ("51cfc8cf", 4882.8125, 0),
+];
 
 /// The outputs of one invocation. Files that it did not write are empty.
 struct Plan {
@@ -79,9 +87,7 @@ fn plan_json_of_an_earlier_release_keeps_its_fixed_disk_its_measurements_and_its
     for text in ["69,046 records/s", "USD a month", "NOT VALIDATED"] {
         assert!(first_screen.contains(text) && plan.html.contains(text), "{text}: {first_screen}");
     }
-    for field in words(
-        "p10 p50 p90 binding knee_records_per_s demands_s check runs shape usl target options",
-    ) {
+    for field in words("binding knee_records_per_s runs shape target options") {
         assert!(!plan.json[field].is_null(), "{field}");
     }
 }
@@ -710,14 +716,41 @@ fn an_input_outside_the_tested_range_gets_a_plan_and_a_warning_that_names_it() {
 }
 
 #[test]
-fn with_local_retention_cost_and_brokers_describe_the_cluster_without_tiering() {
-    let [plan, local] = ["--local-retention 1h", "--tiering=false"]
-        .map(|flags| Plan::of(&format!("--target-rate 50MB --zones 3 {flags}")));
-    for field in ["cost", "brokers", "needs", "p90", "bucket_replication", "demands_s"] {
-        assert_eq!(plan.json[field], local.json[field], "{field}");
+fn cost_and_brokers_describe_the_recommended_design_with_local_retention_too() {
+    let [plan, local] = ["--local-retention 1d", "--tiering=false"]
+        .map(|flags| Plan::of(&format!("--target-rate 50MB --retention 7d --zones 3 {flags}")));
+    for field in ["cost", "brokers", "partitions", "needs"] {
+        assert_eq!(plan.json[field], plan.json["recommended"][field], "{field}");
     }
-    assert_eq!(plan.json["recommended"]["cost"], plan.json["tiering"]["cost"]);
-    assert!(plan.number("/tiering/cost/per_month") < plan.number("/cost/per_month"));
+    assert_eq!(plan.json["cost"], plan.json["tiering"]["cost"]);
+    assert!(plan.number("/cost/per_month") < local.number("/cost/per_month"));
+}
+
+#[test]
+fn plan_of_each_release_opens_with_its_inputs_and_measurements() {
+    for (release, records_per_s, runs) in STORED {
+        let path = format!("{FIXTURES}/plan-{release}.json");
+        let plan = Plan::run(&["--from", &path]);
+        assert_eq!((plan.code, plan.number("/target/rate/mid")), (0, records_per_s), "{release}");
+        assert_eq!(plan.json["runs"].as_array().unwrap().len(), runs, "{release}");
+        let stored: Value = std::fs::read_to_string(&path).unwrap().parse().unwrap();
+        let validated = |plan: &Value| plan["validation"]["weir"]["p99_ms"].clone();
+        assert_eq!(validated(&plan.json), validated(&stored), "{release}");
+        assert_eq!(Plan::of_json(&plan.json, "").json["cost"], plan.json["cost"], "{release}");
+    }
+}
+
+#[test]
+fn file_that_is_no_plan_of_a_known_format_is_refused() {
+    let format = "weir-loadgen-plan";
+    for (file, cause) in [
+        (serde_json::json!([]), "not a plan.json"),
+        (serde_json::json!({"format": format, "format_version": 3}), "newer loadgen"),
+        (serde_json::json!({"format": format, "format_version": 1, "measured": 1}), "incomplete"),
+    ] {
+        let refused = Plan::of_json(&file, "");
+        assert!(refused.code == 1 && refused.stderr.contains(cause), "{}", refused.stderr);
+    }
 }
 
 #[test]
@@ -755,6 +788,7 @@ fn a_stored_default_does_not_lift_the_limit_of_replicas() {
     stored["asked"].as_array_mut().unwrap().push("--node-partitions=4000".into());
     assert!(Plan::of_json(&stored, "").number("/cost/per_month") < fresh.number("/cost/per_month"));
     stored.as_object_mut().unwrap().remove("model_version");
+    stored["format_version"] = 1.into();
     assert_eq!(Plan::of_json(&stored, "").json["cost"], fresh.json["cost"]);
 }
 

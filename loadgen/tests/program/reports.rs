@@ -4,6 +4,24 @@ use crate::MACHINE;
 use crate::common::{loadgen, program, result, start_broker, temporary, words};
 
 #[test]
+fn result_of_each_format_opens_with_its_figures() {
+    for format in 1..=3 {
+        let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/program/fixtures");
+        let stored = std::fs::read_to_string(format!("{fixtures}/result-{format}.json")).unwrap();
+        let (dir, json) = (temporary(), stored.parse::<serde_json::Value>().unwrap());
+        assert_eq!(json["format_version"], format);
+        std::fs::write(dir.path().join("result.json"), stored).unwrap();
+        let output = program().arg("report").arg(dir.path()).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let rate = json["throughput"]["acknowledged_per_s"].as_f64().unwrap();
+        for file in ["report.txt", "report.md", "report.html"] {
+            let report = std::fs::read_to_string(dir.path().join(file)).unwrap().replace(',', "");
+            assert!(report.contains(&format!("{rate:.0}")), "format {format}, {file}: {rate}");
+        }
+    }
+}
+
+#[test]
 #[ignore = "uses real time: cargo xtask check"]
 fn every_report_names_weir_behind_a_bootstrap_server_and_a_small_backlog_is_invalid() {
     let _machine = MACHINE.read();

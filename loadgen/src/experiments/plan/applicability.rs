@@ -8,8 +8,8 @@ use crate::load::schedule::Profile;
 use crate::load::{Rate, Warmup};
 use crate::options::applicability::ignored;
 use crate::options::args::Args;
+use crate::options::client_flags::CLIENT_OPTIONS;
 use crate::options::given::{is_given, is_typed};
-use crate::options::stored_plan::{self, CLIENT_OPTIONS};
 use crate::redaction;
 use crate::terminal::status;
 use clap::Args as _;
@@ -195,7 +195,7 @@ fn apply_what_if(
         }
     }
     if !measured.runs.is_empty() {
-        args.target_record_size.get_or_insert(measured.record_bytes());
+        args.target_record_size.get_or_insert(measured.shape.record_bytes);
         args.read_fanout.get_or_insert(measured.shape.groups);
         args.software.get_or_insert(measured.software());
     }
@@ -234,13 +234,6 @@ pub(super) fn apply(
         args.notes.push(format!(
             "The stored prices are in {old}, and are not converted. Set each one again."
         ));
-    }
-    if let Some(path) = &args.from {
-        let dropped = stored_plan::stored_defaults(&stored_plan::read(path)?).join(" ");
-        let note = format!(
-            "These stored inputs equal an earlier release's defaults, and fix no variable unless you repeat them: {dropped}"
-        );
-        args.notes.extend((!dropped.is_empty()).then_some(note));
     }
     let plans_rate = apply_rate(args);
     let external = args.run.bootstrap_server.as_ref().map(|_| MEASURING[0]);

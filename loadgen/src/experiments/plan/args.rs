@@ -9,7 +9,7 @@ use super::units::{
 };
 use crate::load::seconds;
 use crate::options::args::Args;
-use crate::options::stored_plan;
+use crate::options::client_flags::client_flags;
 use crate::redaction;
 use std::path::PathBuf;
 
@@ -351,7 +351,7 @@ impl PlanArgs {
     }
 
     pub(super) fn client_flags(&self) -> Vec<String> {
-        stored_plan::client_flags(&redaction::options(&self.run))
+        client_flags(&redaction::options(&self.run))
     }
 
     /// By default, two replicas remain in sync after the failures.

@@ -9,7 +9,8 @@ use super::offers::Offers;
 use super::resource::Resource;
 use super::traffic::Load;
 use super::usage::{Costs, Factors};
-use super::workload::{CONFIDENCE, RECORD_OVERHEAD_BYTES, Workload};
+use super::workload::{RECORD_OVERHEAD_BYTES, Workload};
+use crate::options::client_flags::client_flags;
 use crate::options::stored_plan;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -124,21 +125,27 @@ impl Validation {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Evidence {
-    #[serde(skip)]
     pub(super) measured: Measured,
     pub(super) validation: BTreeMap<Software, Validation>,
     /// The CPU factor from `--calibrate`.
     pub(super) production_cpu: BTreeMap<Software, f64>,
     pub(super) catalog: Option<Catalog>,
     pub(super) model_version: u32,
+    /// What the conversion from an earlier format has changed.
+    pub(super) upgrade_notes: Vec<String>,
 }
 
 impl Evidence {
     pub(super) fn read(path: &std::path::Path) -> Result<Self, String> {
         let plan = stored_plan::read(path)?;
         let named = |why: String| format!("--from {}: {why}", path.display());
-        let measured = Measured::of_plan(&plan).map_err(named)?;
-        Ok(Self { measured, ..Self::deserialize(&plan).map_err(|error| named(error.to_string()))? })
+        let evidence = Self::deserialize(&plan).map_err(|error| named(error.to_string()))?;
+        match evidence.measured.is_complete() {
+            true => Ok(evidence),
+            false => {
+                Err(named("the measurements are incomplete; omit --from to measure again".into()))
+            }
+        }
     }
 
     /// The validation of this software, if it had today's producers and meets today's objective.
@@ -149,14 +156,14 @@ impl Evidence {
 
     pub(super) fn has_surveyed_clients(&self, args: &PlanArgs) -> bool {
         !self.measured.runs.is_empty()
-            && stored_plan::client_flags(&self.measured.options) == args.client_flags()
+            && client_flags(&self.measured.options) == args.client_flags()
     }
 
     /// The measured fraction of a record that remains after compression.
     pub(super) fn compressed(&self, args: &PlanArgs) -> Option<f64> {
         let measured = &self.measured;
         let surveyed =
-            || measured.shape.wire_bytes / (measured.record_bytes() + RECORD_OVERHEAD_BYTES);
+            || measured.shape.wire_bytes / (measured.shape.record_bytes + RECORD_OVERHEAD_BYTES);
         let validated = self.validation.keys().find_map(|one| self.usable(args, *one)?.compressed);
         validated.or(self.has_surveyed_clients(args).then(surveyed))
     }
@@ -164,11 +171,11 @@ impl Evidence {
     /// Refines the costs from the runs that searched the cluster's limits.
     fn apply_survey(&self, args: &PlanArgs, clients: Load, costs: &mut Costs) {
         let (measured, objective_ms) = (&self.measured, args.objective_ms());
-        let (fleet, shipped) = (measured.fleet(), *costs);
+        let (fleet, shipped) = (measured.fleet, *costs);
         let usage = |records_per_s| {
             let load = Load {
                 records_per_s,
-                record_bytes: measured.record_bytes() + RECORD_OVERHEAD_BYTES,
+                record_bytes: measured.shape.record_bytes + RECORD_OVERHEAD_BYTES,
                 fanout: measured.shape.groups,
                 replicas: f64::from(measured.cluster.replication_factor),
                 brokers: f64::from(measured.cluster.brokers),
@@ -206,7 +213,7 @@ impl Evidence {
         offers: &'o Offers,
         software: Software,
     ) -> Question<'o> {
-        let workload = Workload::of(args, self.compressed(args), CONFIDENCE);
+        let workload = Workload::of(args, self.compressed(args));
         let mut costs = Costs::shipped(software);
         if self.measured.software() == software && self.has_surveyed_clients(args) {
             self.apply_survey(args, workload.mean, &mut costs);
@@ -257,7 +264,7 @@ impl Evidence {
         let Some(found) = self.validation.get(&design.software()) else {
             if self.validation.is_empty()
                 && self.measured.software() == design.software()
-                && self.measured.fails_earlier_validation()
+                && self.measured.failed_validation
             {
                 return Err((
                     "the stored plan failed its validation; see --validate".to_owned(),

@@ -21,7 +21,6 @@ mod production;
 mod report;
 mod resource;
 mod runner;
-mod scaling;
 mod search;
 mod settings;
 #[cfg(test)]
@@ -65,6 +64,7 @@ fn prepare(args: &mut PlanArgs) -> Result<Inputs, String> {
         Some(path) => (Evidence::read(path)?, StoredFlags(stored_plan::flags(path)?)),
         None => Default::default(),
     };
+    args.notes.append(&mut evidence.upgrade_notes);
     args.instances = args.instances.take().or(evidence.catalog.take());
     if args.calibrate && !stored.is_set_now("software") {
         args.software = Some(Software::Kafka);
@@ -152,9 +152,6 @@ async fn plan(
     production.inspect(|production| production.apply(args, &mut evidence, &stored));
     if let Some(runner) = &runner {
         validation::validate(args, &offers, runner, &mut evidence).await?;
-        if args.measure {
-            survey::scaling(runner, args.max_rate, &mut evidence.measured).await?;
-        }
     }
     let question = evidence.question(args, &offers, software);
     let Some(design) = question.best() else {

@@ -9,7 +9,7 @@ use super::format::figure;
 use super::measured::{Measured, mean};
 use super::traffic::Load;
 use super::usage::Costs;
-use super::workload::{CONFIDENCE, Layout, Workload};
+use super::workload::{Layout, Workload};
 use crate::options::given::is_given;
 use crate::redaction;
 use crate::statistics::quantile;
@@ -138,7 +138,7 @@ impl Production {
         }
         if !keeps_size {
             let Workload { mean, payload_bytes, .. } =
-                Workload::of(args, evidence.compressed(args), CONFIDENCE);
+                Workload::of(args, evidence.compressed(args));
             let overhead = mean.record_bytes - payload_bytes;
             args.target_record_size = Some((self.wire_bytes / mean.compressed - overhead).max(1.0));
         }
@@ -181,7 +181,7 @@ impl Production {
     /// The cores of all production brokers according to the shipped costs.
     fn predicted_cores(&self, args: &PlanArgs, software: Software) -> f64 {
         let Self { records_per_s, wire_bytes: record_bytes, fanout, .. } = *self;
-        let mut workload = Workload::of(args, None, CONFIDENCE);
+        let mut workload = Workload::of(args, None);
         workload.mean =
             Load { records_per_s, record_bytes, compressed: 1.0, fanout, ..workload.mean };
         let (replicas, costs) = (workload.mean.replicas, Costs::shipped(software));

@@ -5,7 +5,7 @@ use super::conditions::{Conditions, IO_BYTES, Software};
 use super::tested::untested_inputs;
 use super::traffic::Load;
 use super::usage::{Costs, TCP_BYTES, Usage};
-use super::workload::{CONFIDENCE, RECORD_OVERHEAD_BYTES, Workload};
+use super::workload::{RECORD_OVERHEAD_BYTES, Workload};
 use crate::run::execute;
 use crate::run::target::Target;
 use crate::session::{Session, StartBarrier};
@@ -55,7 +55,7 @@ impl Case {
             partitions: f64::from(sample.partitions),
             producers: args.run.producer_count() as f64,
             consumers: args.run.consumer_count() as f64,
-            ..Workload::of(&args, None, CONFIDENCE).mean
+            ..Workload::of(&args, None).mean
         };
         let at = Conditions {
             write_s: [0.25e-3, 0.65e-3, 1.7e-3][random.below(3) as usize],

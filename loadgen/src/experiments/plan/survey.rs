@@ -1,12 +1,10 @@
 //! Measures the limits of a cluster: the highest rate that meets the latency objective (the latency
-//! ladder), the rate of one partition, the cost of replication, and the scaling with connections.
+//! ladder), and the rate of one partition.
 
 use super::args::PlanArgs;
-use super::measured::{Fleet, Measured, Observed, Shape, Step, best_step};
+use super::measured::{BASELINE, Fleet, Measured, Observed, Shape, Step, best_step};
 use super::runner::{Runner, about};
-use super::scaling::{self, Usl};
 use crate::exit::{ExitStatus, Failure};
-use crate::load::Rate;
 use crate::options::args::Args;
 use crate::redaction;
 
@@ -17,12 +15,6 @@ const LADDER_RATES_MAX: usize = 12;
 const LADDER_RATE_MIN: f64 = 50.0;
 
 fn unchanged(_: &mut Args) {}
-
-fn unreplicated(run: &mut Args) {
-    run.replication_factor = 1;
-    run.topic_config.retain(|setting| !setting.starts_with("min.insync.replicas="));
-    run.topic_config.push("min.insync.replicas=1".to_owned());
-}
 
 fn single_partition(run: &mut Args) {
     (run.producers, run.consumers) = (Some(run.producer_count() as u32), Some(1));
@@ -41,11 +33,11 @@ pub(super) async fn limits(args: &PlanArgs, runner: &Runner<'_>) -> Result<Measu
         objective: args.objective.clone(),
         cluster: runner.cluster.clone(),
         options: redaction::options(run),
-        fleet: Some(Fleet {
+        fleet: Fleet {
             partitions: f64::from(run.partitions) * f64::from(run.topics),
             producers: run.producer_count() as f64,
             consumers: run.consumer_count() as f64,
-        }),
+        },
         ..Measured::default()
     };
     ladder(runner, args, &mut measured).await?;
@@ -60,16 +52,9 @@ pub(super) async fn limits(args: &PlanArgs, runner: &Runner<'_>) -> Result<Measu
         fetches_per_record: baseline.fetches / baseline.records,
         groups: f64::from(run.groups),
         disk_bytes_per_byte: baseline.disk_bytes / (baseline.bytes * replicas),
-        record_bytes: Some(run.record_bytes().max(1.0)),
+        record_bytes: run.record_bytes().max(1.0),
         ..Shape::default()
     };
-    if replicas > 1.0 {
-        let name = "replication factor 1";
-        let alone = Observed::of(name, &runner.run(name, rate, unreplicated).await?.result);
-        let share = ((baseline.cores / alone.cores - 1.0) / (replicas - 1.0)).max(0.0);
-        measured.shape.replica_cpu_share = (alone.is_valid && alone.cores > 0.0).then_some(share);
-        measured.unreplicated = Some(alone);
-    }
     for share in [0.75, 0.375, 0.1875] {
         let result = runner.run("one partition", rate * share, single_partition).await?.result;
         measured.partition_steps.push(Step::of((rate * share).round(), &result));
@@ -135,11 +120,9 @@ async fn ladder(
             let step = Step::of(rate, &result);
             meets = step.meets(args.objective_ms());
             measured.about = about(&result);
-            measured.runs.push(Observed {
-                is_valid: step.is_sustained,
-                ..Observed::of("baseline", &result)
-            });
-            measured.ladder.push((rate, step.end_to_end_p99_ms, meets));
+            measured
+                .runs
+                .push(Observed { is_valid: step.is_sustained, ..Observed::of(BASELINE, &result) });
             measured.steps.push(step);
             if meets {
                 break;
@@ -153,27 +136,5 @@ async fn ladder(
             _ => break,
         };
     }
-    Ok(())
-}
-
-/// Measures producers with one request in flight each, up to `max_rate`. This saturates the cluster.
-pub(super) async fn scaling(
-    runner: &Runner<'_>,
-    max_rate: Option<f64>,
-    measured: &mut Measured,
-) -> Result<(), Failure> {
-    let mut points = Vec::new();
-    for connections in scaling::CONNECTIONS {
-        let change = |run: &mut Args| {
-            run.rate = max_rate.map_or(Rate::Max, Rate::Records);
-            (run.producers, run.consumers, run.read_again) = (Some(connections), Some(0), false);
-            (run.max_in_flight, run.linger_ms) = (1, 0.0);
-            run.batch_size = 16_384;
-            run.assert.clear();
-        };
-        let result = runner.run(&format!("{connections} connections"), 1.0, change).await?.result;
-        points.push((f64::from(connections), result.throughput.acknowledged_per_s));
-    }
-    (measured.usl, measured.scaling) = (Usl::fit(&points), points);
     Ok(())
 }

@@ -8,7 +8,7 @@ use super::conditions::{Conditions, DEFAULTS, IO_BYTES, Software, Tiering};
 use super::design::Design;
 use super::evidence::{Comparison, Evidence, RUNS, Validation};
 use super::format::{figure, milliseconds};
-use super::measured::{CpuCheck, Fleet, Measured, Observed, ScaleModel, Step, mean};
+use super::measured::{Observed, Step, mean};
 use super::offers::Offers;
 use super::resource::Resource;
 use super::runner::{Run, Runner, about};
@@ -322,39 +322,6 @@ impl<'d> Share<'d> {
         found.idle_pid = runs.iter().find_map(|(run, _)| run.idle_pid);
         found.about = about(&runs[0].0.result);
     }
-
-    /// Fills the fields of `measured` that describe a validation.
-    fn record(&self, runs: &[Outcome], found: &Validation, measured: &mut Measured) {
-        // A small planned load has too few records for a p99, so the runs report its upper bound.
-        let observe = |((run, _), ms): (&Outcome, &f64)| Observed {
-            end_to_end_p99_ms: Some(*ms),
-            ..Observed::of("validation", &run.result)
-        };
-        let observed: Vec<_> = runs.iter().zip(&found.p99_ms).map(observe).collect();
-        let cpu = found.comparison(Resource::Cpu).expect("every validation compares it");
-        let predicted_cores = cpu.predicted * self.load.brokers;
-        let high = predicted_cores * self.design.need(Resource::Cpu).margin();
-        measured.checked = cpu.ratio().map(|ratio| CpuCheck {
-            rate: self.load.records_per_s,
-            predicted_cores,
-            low: 0.0,
-            high,
-            measured_cores: predicted_cores * ratio,
-            miss: 1.0 / ratio - 1.0,
-            within: predicted_cores * ratio <= high,
-            end_to_end_p99_ms: found.p99_ms.iter().copied().reduce(f64::max),
-            objective_kept: true,
-        });
-        measured.scale_model = Some(ScaleModel {
-            planned: Fleet::of(&found.planned),
-            planned_rate: found.planned.records_per_s,
-            scaled: Fleet::of(&self.load),
-            observed: observed[0].clone(),
-            cpu_factor: cpu.ratio().unwrap_or(1.0),
-            write_bytes: runs[0].0.write_bytes,
-        });
-        measured.validation_runs = observed;
-    }
 }
 
 /// Halves the load until `RUNS` runs meet the objective. One miss after a success is repeated.
@@ -362,7 +329,6 @@ async fn round(
     design: &Design<'_>,
     runner: &Runner<'_>,
     rate_max: f64,
-    measured: &mut Measured,
 ) -> Result<Validation, Failure> {
     let (peak, costs) = (design.peak, &design.question.costs);
     let whole = peak.records_per_s * f64::from(runner.cluster.brokers) / peak.brokers;
@@ -393,7 +359,6 @@ async fn round(
         }
         if runs.len() == RUNS {
             share.compare(&runs, &mut found);
-            share.record(&runs, &found, measured);
             break;
         }
     }
@@ -421,13 +386,10 @@ pub(super) async fn validate(
             cores * (BYTES_PER_S_PER_CORE / design.peak.record_bytes).min(RECORDS_PER_S_PER_CORE);
         let is_remote = args.run.bootstrap_server.is_some() && args.run.broker_pids().is_empty();
         let first = rate_max.unwrap_or(if is_remote { f64::MAX } else { local });
-        let mut other = Measured::default();
-        let measured =
-            if args.software == Some(software) { &mut evidence.measured } else { &mut other };
         let found = Validation {
             clients: args.client_flags(),
             first_round,
-            ..round(&design, runner, first, measured).await?
+            ..round(&design, runner, first).await?
         };
         evidence.validation.insert(software, found.clone());
         if !found.disagreeing.is_empty() {

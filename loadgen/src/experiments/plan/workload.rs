@@ -63,14 +63,14 @@ impl Load {
 }
 
 impl Workload {
-    /// The workload with each uncertain input at this quantile, after growth.
-    pub(super) fn of(args: &PlanArgs, compressed: Option<f64>, quantile: f64) -> Self {
+    /// The workload with each uncertain input at the quantile `CONFIDENCE`, after growth.
+    pub(super) fn of(args: &PlanArgs, compressed: Option<f64>) -> Self {
         let run = &args.run;
         let payload_bytes = args.target_record_size.unwrap_or_else(|| run.record_bytes().max(1.0));
         let headers = f64::from(run.headers) * (f64::from(run.header_size) + HEADER_OVERHEAD_BYTES);
         let forecast = args.target_rate.records_per_s(payload_bytes);
         let mean = Load {
-            records_per_s: forecast.quantile(quantile) * args.growth_factor(),
+            records_per_s: forecast.quantile(CONFIDENCE) * args.growth_factor(),
             record_bytes: payload_bytes + headers + RECORD_OVERHEAD_BYTES,
             compressed: match run.compression_type {
                 Compression::None => 1.0,
@@ -88,7 +88,7 @@ impl Workload {
         Self {
             mean,
             payload_bytes,
-            peak_factor: args.peak_factor.quantile(quantile),
+            peak_factor: args.peak_factor.quantile(CONFIDENCE),
             peak_s: args.peak_duration,
             retention_s: args.retention,
             zones: f64::from(args.zones),

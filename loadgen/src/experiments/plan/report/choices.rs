@@ -224,16 +224,4 @@ impl<'p> Plan<'p> {
     pub(super) fn all(&self) -> impl Iterator<Item = &Design<'p>> {
         self.both().chain(&self.msk)
     }
-
-    /// The design that the top-level fields of plan.json describe. With `--local-retention`, that is
-    /// the cluster without tiered storage, which `tiering` is compared with.
-    pub(super) fn baseline(&self) -> Design<'p> {
-        let local = self.design.question.with(|q| q.fixed.tiering = Some(false));
-        let is_compared = self.args.store.local_retention.is_some() && self.design.layout.tiering;
-        let unfixed = Fixed { tiering: Some(false), bends_rules: true, ..Fixed::default() };
-        let found = is_compared.then(|| {
-            local.bent_if_needed().best().or_else(|| local.with(|q| q.fixed = unfixed).best())
-        });
-        found.flatten().unwrap_or_else(|| self.design.clone())
-    }
 }

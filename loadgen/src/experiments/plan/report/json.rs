@@ -1,15 +1,16 @@
-//! The contents of `plan.json`. Fields may be added, but none is removed or renamed.
+//! The contents of `plan.json`. `stored_plan` converts the earlier formats.
 
 use super::choices::{Assumption, AtObjective, Plan};
 use super::tables;
 use crate::experiments::plan::bill::{Item, MONTH_S, REPLICATION};
-use crate::experiments::plan::conditions::{Conditions, Software, Tiering};
+use crate::experiments::plan::conditions::Software;
 use crate::experiments::plan::design::{Design, Need};
 use crate::experiments::plan::evidence::MODEL_VERSION;
 use crate::experiments::plan::measured::{Fleet, Measured, Shape, best_step};
 use crate::experiments::plan::resource::Resource;
-use crate::experiments::plan::usage::{Costs, StoreRequests};
-use crate::experiments::plan::workload::{Layout, Workload};
+use crate::experiments::plan::usage::StoreRequests;
+use crate::experiments::plan::workload::Layout;
+use crate::options::stored_plan::FORMAT_VERSION;
 use crate::redaction;
 use crate::run::environment;
 use serde_json::{Value, json};
@@ -106,8 +107,7 @@ fn measured(plan: &Plan<'_>) -> Measured {
             groups: design.peak.fanout,
             disk_bytes_per_byte: design.write_amplification(),
             partition_rate: design.question.costs.partition_bytes_per_s * records / sent.bytes,
-            replica_cpu_share: None,
-            record_bytes: Some(design.question.workload.payload_bytes),
+            record_bytes: design.question.workload.payload_bytes,
         };
     }
     measured
@@ -117,32 +117,10 @@ fn measured(plan: &Plan<'_>) -> Measured {
 fn basis(plan: &Plan<'_>, best: &Design<'_>) -> Value {
     let (args, measured) = (plan.args, measured(plan));
     let record_bytes = best.question.workload.payload_bytes;
-    let (cpu, sent, replicas) =
-        (best.software().cpu_costs(), best.usage.traffic, best.layout.replicas);
-    let (consumed, brokers) = (sent.consumer_fetches, best.layout.brokers);
-    let shipped = best.peak.even_usage(
-        &Costs::shipped(best.software()),
-        &Conditions { tiering: Tiering::default(), ..best.conditions },
-    );
-    let per_mb_in = 1e6 * (cpu.byte_in * replicas + cpu.byte_out * (replicas - 1.0));
-    let per_fetch = cpu.request + cpu.read * consumed.partitions / consumed.responses.max(1e-9);
-    // Replication, disk writes and wake-ups count towards the produce requests that cause them.
-    let producing = (shipped.cores - cpu.second) * brokers
-        - per_fetch * consumed.responses
-        - sent.bytes * (per_mb_in / 1e6 + cpu.byte_out * best.peak.fanout);
-    // The CPU seconds of all brokers per record, MB in, produce request, fetch, MB out and second.
-    let demands_s = [
-        0.0,
-        per_mb_in,
-        producing / sent.produce_requests,
-        per_fetch,
-        1e6 * cpu.byte_out,
-        cpu.second * brokers,
-    ];
     let knee = best_step(&measured.steps, args.objective_ms()).map(|step| step.rate);
     let knee = knee.or_else(|| Some(best.at_capacity(best.layout.brokers)?.peak.records_per_s));
     json!({
-        "format": "weir-loadgen-plan", "format_version": 1, "model_version": MODEL_VERSION,
+        "format": "weir-loadgen-plan", "format_version": FORMAT_VERSION, "model_version": MODEL_VERSION,
         "command": environment::command(), "commit": environment::commit(),
         "asked": args.asked(), "options": redaction::options(&args.run), "catalog": args.instances,
         "target": {
@@ -153,10 +131,7 @@ fn basis(plan: &Plan<'_>, best: &Design<'_>) -> Value {
         },
         "price_sources": tables::prices(plan).rows,
         "validation": plan.evidence.validation, "production_cpu": plan.evidence.production_cpu,
-        "knee_records_per_s": knee, "demands_s": demands_s.map(|cost| cost * measured.anchor),
-        "check": measured.checked, "measured": measured,
-        // Repeat these fields of `measured` at the top level, where the first release wrote them.
-        "runs": measured.runs, "shape": measured.shape, "usl": measured.usl, "scaling": measured.scaling,
+        "knee_records_per_s": knee, "runs": measured.runs, "shape": measured.shape, "measured": measured,
     })
 }
 
@@ -183,7 +158,7 @@ fn comparisons(plan: &Plan<'_>) -> Value {
 }
 
 pub(super) fn of(plan: &Plan<'_>) -> Value {
-    let (Plan { args, evidence, design: winner, .. }, best) = (plan, &plan.baseline());
+    let Plan { args, evidence, design: best, .. } = plan;
     let brokers = args.cluster_brokers.map_or(best.layout.brokers, f64::from);
     let capacity = best.at_capacity(brokers).map(|full| {
         json!({
@@ -191,42 +166,33 @@ pub(super) fn of(plan: &Plan<'_>) -> Value {
             "mean_records_per_s": full.mean.records_per_s, "peak_records_per_s": full.peak.records_per_s,
         })
     });
-    let [p10, p50] = [0.1, 0.5].map(|quantile| {
-        let question = best
-            .question
-            .with(|q| q.workload = Workload::of(args, Some(best.mean.compressed), quantile));
-        let found = question.best_on(|one| std::ptr::eq(one, best.hardware));
-        found.map_or(f64::MAX, |one| one.layout.brokers).min(best.layout.brokers)
-    });
     let validated = |one: &Design<'_>| {
         let mut fields = design(plan, one);
         fields["validated"] = evidence.verdict(args, one).is_ok().into();
         fields["confidence"] = plan.confidence(one).into();
         fields
     };
-    let has_tiering = winner.layout.tiering || args.store.local_retention.is_some();
+    let has_tiering = best.layout.tiering || args.store.local_retention.is_some();
     let tiered =
-        winner.question.with(|q| q.fixed.tiering = Some(true)).best().filter(|_| has_tiering);
+        best.question.with(|q| q.fixed.tiering = Some(true)).best().filter(|_| has_tiering);
     let reason = args.target_partitions.map_or(
         "the peak, the consumers and the topics need them, with an even number on each broker",
         |_| "the count is an input",
     );
     let mut all = json!({
         "workload": plan.workload(), "recommendation": plan.recommendation(), "warnings": plan.warnings(),
-        "p10": p10, "p50": p50, "p90": best.layout.brokers, "partitions_reason": reason,
+        "partitions_reason": reason,
         "design": {
             "mean_records_per_s": best.mean.records_per_s, "peak_records_per_s": best.peak.records_per_s,
             "write_amplification": best.write_amplification(),
         },
-        "capacity": capacity, "fleet": Fleet::of(&best.mean), "recommended": validated(winner),
+        "capacity": capacity, "fleet": Fleet::of(&best.mean), "recommended": validated(best),
         "peer": plan.peer.as_ref().map(validated), "tiering": tiered.map(|one| design(plan, &one)),
         "bucket_replication": bucket_replication(plan, best),
     });
-    let mut baseline = design(plan, best);
-    for name in ["software", "brokers", "binding", "partitions", "needs", "cost"] {
-        all[name] = baseline[name].take();
-    }
-    for name in ["validated", "confidence"] {
+    for name in
+        ["software", "brokers", "binding", "partitions", "needs", "cost", "validated", "confidence"]
+    {
         all[name] = all["recommended"][name].clone();
     }
     for mut part in [basis(plan, best), comparisons(plan)] {
