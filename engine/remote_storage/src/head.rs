@@ -7,7 +7,7 @@
 
 use crate::encoding::{Decoder, Encoder};
 use crate::layout::ObjectName;
-use model::{LeaderEpoch, Offset, Retention};
+use model::{LeaderEpoch, Offset};
 use partition::Aborted;
 use std::ops::Range;
 
@@ -288,26 +288,22 @@ impl Head {
 
     /// The log start offset after retention. `unuploaded_bytes` are the local bytes above `end`, so
     /// that a record in both tiers counts once. As with segments, an object is deleted by size only
-    /// if the rest still reaches the limit, and by age according to the timestamps of its records.
-    /// `legacy_ms` maps an object's write time to a time that must have expired too, if an older
-    /// release wrote its records.
+    /// if the rest still reaches `bytes_max`. `is_expired` gets an object's maximum timestamp and its
+    /// write time.
     #[must_use]
     pub fn retained(
         &self,
         start: Offset,
-        retention: Retention,
+        bytes_max: Option<u64>,
         unuploaded_bytes: u64,
-        now_ms: i64,
-        legacy_ms: impl Fn(i64) -> Option<i64>,
+        is_expired: impl Fn(i64, i64) -> bool,
     ) -> Offset {
         let entries = self.entries_from(start);
         let mut left = unuploaded_bytes + entries.iter().map(|entry| entry.data_bytes).sum::<u64>();
         let deleted = entries.iter().take_while(|entry| {
             left -= entry.data_bytes;
-            retention.bytes.is_some_and(|limit| left >= limit)
-                || retention.is_expired(entry.max_timestamp, || entry.written_ms, now_ms)
-                    && legacy_ms(entry.written_ms)
-                        .is_none_or(|ms| retention.is_expired(ms, || ms, now_ms))
+            bytes_max.is_some_and(|limit| left >= limit)
+                || is_expired(entry.max_timestamp, entry.written_ms)
         });
         deleted.last().map_or(start, |entry| entry.end)
     }

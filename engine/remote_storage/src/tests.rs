@@ -81,7 +81,10 @@ fn size_from_an_offset_includes_a_part_of_its_object() {
 #[test]
 fn retention_deletes_whole_objects_from_the_start() {
     let retained = |head: &Head, age_ms, bytes, unuploaded| {
-        head.retained(Offset(5), Retention { age_ms, bytes }, unuploaded, 3500, |_| None).0
+        let retention = Retention { age_ms, bytes };
+        let is_expired =
+            |newest_ms, written_ms| retention.is_expired(newest_ms, || written_ms, 3500);
+        head.retained(Offset(5), bytes, unuploaded, is_expired).0
     };
     let mut head = head();
     assert_eq!(retained(&head, None, Some(201), 0), 5);
@@ -90,9 +93,6 @@ fn retention_deletes_whole_objects_from_the_start() {
     assert_eq!(retained(&head, Some(1000), None, 0), 20);
     head.entries[1].written_ms = 3000;
     assert_eq!(retained(&head, Some(1000), None, 0), 20, "a late upload does not extend retention");
-    let retention = Retention { age_ms: Some(1000), bytes: None };
-    let legacy = [3500, 4001].map(|now_ms| head.retained(Offset(5), retention, 0, now_ms, Some).0);
-    assert_eq!(legacy, [10, 30], "an older release counted from the write");
     head.entries[1].max_timestamp = -1;
     assert_eq!(retained(&head, Some(1000), None, 0), 10, "without timestamps, the upload counts");
     head.entries[0].max_timestamp = i64::MAX;

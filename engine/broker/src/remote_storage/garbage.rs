@@ -25,14 +25,12 @@ pub(super) async fn apply_retention(leader: &Leadership<'_>) -> Result<(), Failu
     }
     let unuploaded_bytes = hosted.log.bytes_from(head.end).await?;
     let start = hosted.log_start();
-    let legacy_ms = |written_ms| hosted.log.legacy_object_ms(written_ms);
-    let retained = head.retained(
-        start.max(head.start),
-        leader.shard.deletion_rules(leader.topic).0,
-        unuploaded_bytes,
-        clock::unix_ms(),
-        legacy_ms,
-    );
+    let (retention, now_ms) = (leader.shard.deletion_rules(leader.topic).0, clock::unix_ms());
+    let is_expired = |newest_ms, written_ms| {
+        hosted.log.is_object_expired(retention, newest_ms, written_ms, now_ms)
+    };
+    let retained =
+        head.retained(start.max(head.start), retention.bytes, unuploaded_bytes, is_expired);
     let retained = retained.min(hosted.last_stable_offset());
     leader.check()?;
     if retained > start {

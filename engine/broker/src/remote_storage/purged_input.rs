@@ -45,6 +45,8 @@ pub(super) async fn head_start(
     let passed = starts.iter().take_while(|(ms, _)| *ms <= cut_ms).last();
     let passed = passed.map_or(head.start, |(_, start)| *start);
     let unuploaded_bytes = hosted.log.bytes_from(head.end).await?;
-    let legacy_ms = |written_ms| hosted.log.legacy_object_ms(written_ms);
-    Ok(head.retained(passed, retention, unuploaded_bytes, now_ms, legacy_ms).min(start))
+    let is_expired = |newest_ms, written_ms| {
+        hosted.log.is_object_expired(retention, newest_ms, written_ms, now_ms)
+    };
+    Ok(head.retained(passed, retention.bytes, unuploaded_bytes, is_expired).min(start))
 }

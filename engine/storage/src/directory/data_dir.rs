@@ -4,10 +4,11 @@
 use crate::StorageError;
 use crate::directory::reserve::{Reserve, with_reserve};
 use crate::directory::superblock::{JOURNAL_VERSION, Superblock, Versions};
+use crate::directory::upgrade::Upgrade;
 use crate::journal::known::{KnownJournal, KnownJournals};
 use model::{BrokerId, DirectoryId, LeaderEpoch, TopicId, TopicPartition};
 use runtime::file::{File, OpenOptions};
-use runtime::{clock, fs, random};
+use runtime::{fs, random};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -65,11 +66,7 @@ impl DataDir {
             locked.iter().filter_map(|(path, (_, stored, _))| Some((&***path, stored.as_ref()?)));
         let cluster_id = Self::shared_cluster_id(stored)?.unwrap_or_else(random_id);
         let incarnation = known().map(|superblock| superblock.incarnation).max().unwrap_or(0) + 1;
-        let latest_ms = known().map(|stored| stored.upgraded_ms).max().unwrap_or(-1);
-        let upgraded_ms = match known().any(|stored| stored.upgraded_ms == 0) {
-            true => clock::unix_ms().max(latest_ms.saturating_add(1)),
-            false => latest_ms,
-        };
+        let upgraded_ms = Upgrade::time_ms(&Vec::from_iter(known().map(|one| one.upgraded_ms)));
         let mut opened = Vec::new();
         for (path, (lock, stored, has_bad_copy)) in locked {
             let versions = stored.as_ref().map_or(Versions::CURRENT, |stored| stored.versions);

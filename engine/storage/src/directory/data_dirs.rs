@@ -274,15 +274,14 @@ pub async fn examine_journals(path: &Path, known: &KnownJournals) -> Result<(), 
 /// Determines which segments an older release wrote, before recovery or an append changes them.
 async fn load_upgrade(dirs: &mut [FoundDir], listed: &[Vec<TopicPartition>]) {
     assert_eq!(dirs.len(), listed.len(), "each directory was listed");
-    let at_ms = dirs.first().map(|found| found.dir.superblock().upgraded_ms);
-    let Some(at_ms) = at_ms.filter(|ms| *ms > 0) else { return };
+    let at_ms = dirs.first().map_or(-1, |found| found.dir.superblock().upgraded_ms);
     let contents = dirs.iter().zip(listed).map(|(found, ids)| {
         let durable = |id| found.replay.partitions.get(id).map(PartitionNotes::durable);
         (found.dir.path(), ids.iter().map(|id| (*id, durable(id).unwrap_or_default())).collect())
     });
-    let upgrade = Arc::new(Upgrade::load(at_ms, &contents.collect::<Vec<_>>()).await);
+    let upgrade = Upgrade::load(at_ms, contents).await;
     for found in dirs {
-        found.replay.upgrade = Some(Arc::clone(&upgrade));
+        found.replay.upgrade = upgrade.clone();
     }
 }
 

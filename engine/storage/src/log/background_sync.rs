@@ -5,7 +5,8 @@
 
 use crate::StorageError;
 use crate::directory::open_file::OpenFile;
-use crate::log::log::{BackgroundSync, Log, Reached};
+use crate::log::log::{BackgroundSync, Log};
+use crate::log::positions::Reached;
 use crate::log::read::Reading;
 use model::Offset;
 use std::rc::Rc;
@@ -15,7 +16,7 @@ impl Log {
     pub(super) async fn write_for_sync(&self, wanted: Offset) -> Result<(), StorageError> {
         let (synced, written, on_disk) = {
             let state = self.state.borrow();
-            (state.synced, state.written, state.on_disk())
+            (state.positions.synced(), state.positions.written(), state.positions.on_disk())
         };
         if self.is_offline() || synced.offset >= wanted.min(on_disk.offset) {
             return Ok(());
@@ -55,12 +56,15 @@ impl Log {
         let index = {
             let state = self.state.borrow();
             assert!(state.flushing && state.readers > 0, "the caller holds the log");
-            let (index, on_disk) = (state.written.segment, state.on_disk());
+            let (index, on_disk) = (state.positions.written().segment, state.positions.on_disk());
             let unindexed = on_disk.position - state.segments[index].index_length.unwrap_or(0);
             // An index may only describe what is fsynced, so it is stored between flushes.
             let is_index_due = u64::from(unindexed) > self.home().sync_behind.unindexed_bytes_max();
             let is_active = index + 1 == state.segments.len();
-            if state.synced.offset >= wanted.min(on_disk.offset) || is_index_due || !is_active {
+            if state.positions.synced().offset >= wanted.min(on_disk.offset)
+                || is_index_due
+                || !is_active
+            {
                 return Ok(None);
             }
             index
@@ -72,7 +76,7 @@ impl Log {
         let file = self.file_for_writing(index).await?;
         self.sync_metadata().await?;
         self.background_sync.set(BackgroundSync::Running);
-        Ok(Some((file, self.state.borrow().written)))
+        Ok(Some((file, self.state.borrow().positions.written())))
     }
 
     async fn finish_background_sync(
@@ -89,7 +93,7 @@ impl Log {
         self.idle.notify();
         self.begin_flush().await;
         assert!(written.offset <= self.log_end(), "nothing was truncated meanwhile");
-        if synced.is_ok() && self.state.borrow().synced.offset < written.offset {
+        if synced.is_ok() && self.state.borrow().positions.synced().offset < written.offset {
             self.on_synced(written);
         }
         self.end_flush(synced)
@@ -151,7 +155,7 @@ mod tests {
                 test(&log).await;
             };
             let (synced, ()) = both(log.sync_in_background(Offset(1)), meanwhile).await;
-            (synced.is_ok(), log.state.borrow().synced.offset)
+            (synced.is_ok(), log.state.borrow().positions.synced().offset)
         };
         machine.block_on(body).unwrap()
     }

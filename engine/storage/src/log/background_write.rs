@@ -1,6 +1,7 @@
 //! Writes the records of a replica that is catching up, at the pace that producers leave for it.
 
-use crate::log::log::{Log, LogState, Reached};
+use crate::log::log::{Log, LogState};
+use crate::log::positions::Reached;
 use std::sync::Arc;
 
 impl Log {
@@ -16,7 +17,7 @@ impl Log {
         runtime::race(turn.wait(), self.idle.until(|| (!is_lagging()).then_some(()))).await;
         while let Some(bytes) = pacer.write_bytes().filter(|_| is_lagging()) {
             self.begin_flush().await;
-            let from = self.state.borrow().written;
+            let from = self.state.borrow().positions.written();
             let to = self.state.borrow().slice_end(bytes);
             let Some(to) = to.filter(|_| from.offset < end && !self.is_offline()) else {
                 let _ = self.end_flush(Ok(()));
@@ -34,7 +35,7 @@ impl LogState {
     /// The end of the next unwritten batches of the segment being written that fit into `bytes`, or
     /// of the first one. It is `None` if there are none.
     fn slice_end(&self, bytes: u64) -> Option<Reached> {
-        let (from, mut to) = (self.written, self.written);
+        let (from, mut to) = (self.positions.written(), self.positions.written());
         let segment = &self.segments[from.segment];
         while let Some(batch) = (to.position < segment.end).then(|| segment.header_at(to.position))
             && let Some(batch) = batch

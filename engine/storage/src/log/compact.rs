@@ -16,7 +16,7 @@ use crate::journal::journal::Journaled;
 use crate::log::aborted_spans::AbortedSpans;
 use crate::log::index::{SegmentIndex, header_of};
 use crate::log::key_map::KeyMap;
-use crate::log::log::{Log, Reached, create_file};
+use crate::log::log::{Log, create_file};
 use crate::log::read::Reading;
 use crate::log::segment::LogSegment;
 use crate::log::segment_files::{Compacted, UNFINISHED};
@@ -403,7 +403,7 @@ impl Log {
     fn sources(&self, below: Offset, now_ms: i64, min_lag_ms: i64) -> Vec<Source> {
         let candidates: Vec<Source> = {
             let state = self.state.borrow();
-            let closed = state.written.segment.min(state.synced.segment);
+            let closed = state.positions.written().segment.min(state.positions.synced().segment);
             let bases = state.segments.iter().skip(1).map(|segment| segment.base);
             let source = |(segment, end): (&LogSegment, Offset)| Source {
                 base: segment.base,
@@ -933,14 +933,11 @@ impl Log {
             let range = first..first + sources.len();
             let replaced: Vec<LogSegment> = state.segments.splice(range, [segment]).collect();
             let fewer = replaced.len() - 1;
-            let shift = |reached: &mut Reached| reached.segment -= fewer;
-            shift(&mut state.written);
-            shift(&mut state.synced);
-            // The journaled and shared-memory positions may be stale, because they matter only
-            // while they are ahead of what the segment files hold.
-            for reached in [&mut state.journaled, &mut state.kept] {
-                reached.segment = reached.segment.saturating_sub(fewer);
-            }
+            assert!(
+                fewer <= state.positions.synced().segment,
+                "only fsynced segments are compacted"
+            );
+            state.positions.on_segments_removed(fewer);
             self.count_slabs(state);
             replaced
         });

@@ -86,7 +86,7 @@ impl Log {
     ) -> Result<FetchRead, StorageError> {
         let _reading = Reading::begin(self).await;
         // The log may have been truncated since the caller chose `below`.
-        left.below = left.below.min(self.state.borrow().safe().offset);
+        left.below = left.below.min(self.state.borrow().positions.safe().offset);
         let (mut found, first_piece) = (FetchRead { files: Vec::new(), end: offset }, out.len());
         let (mut has_records, least, mut segment) = (false, left.bytes_max / LEFT_DIVISOR, None);
         while found.end >= self.log_start() && found.end < left.below {
@@ -303,9 +303,9 @@ impl Log {
                 && (to.position - from.position) as usize <= bytes
                 && is_allowed(*to)
         };
-        let offset = match index < state.written.segment {
+        let offset = match index < state.positions.written().segment {
             true => state.segments[index + 1].base,
-            false => state.written.offset,
+            false => state.positions.written().offset,
         };
         let end = Boundary { position: state.written_end(index), offset };
         let later = &entries[entries.partition_point(|entry| entry.position <= from.position)..];

@@ -4,7 +4,8 @@
 use crate::error::{ErrorScope, StorageError};
 use crate::journal::frame::{Entry, EntryKind, LogPosition, checksum_of_batches};
 use crate::journal::journal::{Journal, Journaled};
-use crate::log::log::{Flushed, Log, LogState, Reached, phase_of};
+use crate::log::log::{Flushed, Log, LogState, phase_of};
+use crate::log::positions::Reached;
 use crate::write_policy::FlushSize;
 use model::io_sizes::MANY_LOGS;
 use runtime::buffer::SharedBytes;
@@ -69,7 +70,7 @@ impl Log {
         self.state.borrow_mut().needs_room = false;
         if result.as_ref().is_err_and(StorageError::is_transient) {
             let mut state = self.state.borrow_mut();
-            let reached = if durable { state.durable() } else { state.safe() };
+            let reached = if durable { state.positions.durable() } else { state.positions.safe() };
             if reached.offset == state.log_end {
                 // All records are already as durable as requested. Only copying them to the segment
                 // failed, and no request waits for that.
@@ -90,7 +91,7 @@ impl Log {
     #[must_use]
     pub fn prefers_journal(&self) -> bool {
         let (state, home) = (self.state.borrow(), self.home());
-        let is_awaited = state.safe().offset < state.log_end;
+        let is_awaited = state.positions.safe().offset < state.log_end;
         let is_one_of_many =
             home.cache.holders() >= MANY_LOGS && home.policy.journals(FlushSize::Medium);
         let is_crowded = Rc::strong_count(&home.writing) > CONCURRENT_WRITES;
@@ -109,12 +110,16 @@ impl Log {
             || state.sync_retry_at.0 > 0 && clock::now() < state.sync_retry_at + 5 * LAG_RETRY;
         // The journal continues only from a durable position. If that is far behind, the segment
         // needs one fsync first, for which no producer must wait, and not all logs at once.
-        let is_cached = state.durable().position >= state.segments[active].cached_from();
-        let may_sync = match is_cached && is_within(state.durable(), FlushSize::MEDIUM_BYTES) {
-            true => !is_awaited || is_one_of_many || !home.cache.lasts(),
-            false => !is_awaited && Rc::strong_count(&home.syncing) <= 2 * CONCURRENT_WRITES,
-        };
-        home.journal.is_some() && is_within(state.on_disk(), bytes_max) && may_sync && !was_full()
+        let is_cached = state.positions.durable().position >= state.segments[active].cached_from();
+        let may_sync =
+            match is_cached && is_within(state.positions.durable(), FlushSize::MEDIUM_BYTES) {
+                true => !is_awaited || is_one_of_many || !home.cache.lasts(),
+                false => !is_awaited && Rc::strong_count(&home.syncing) <= 2 * CONCURRENT_WRITES,
+            };
+        home.journal.is_some()
+            && is_within(state.positions.on_disk(), bytes_max)
+            && may_sync
+            && !was_full()
     }
 
     /// Notified after each flush or failure of this log. The owner of the log also notifies it
@@ -209,17 +214,18 @@ impl Log {
     /// segment.
     fn journal_step(&self) -> Option<JournalAppend> {
         let (state, home) = (self.state.borrow(), self.home.borrow());
-        let (index, from) = (state.segments.len() - 1, state.durable());
+        let (index, from) = (state.segments.len() - 1, state.positions.durable());
         let segment = &state.segments[index];
         assert!(from.offset <= state.log_end, "the durable offset is at most the log end offset");
         let len = segment.end.checked_sub(from.position)?;
-        let fits = from.segment == index && state.written.segment == index;
+        let fits = from.segment == index && state.positions.written().segment == index;
         // An fsync is cheaper than journaling much that the segment already has.
-        let is_written = state.written.position > from.position + FlushSize::MEDIUM_BYTES;
+        let is_written =
+            state.positions.written().position > from.position + FlushSize::MEDIUM_BYTES;
         if !fits || len == 0 || is_written || from.position < segment.cached_from() {
             return None;
         }
-        let size = self.size_of(&state, state.on_disk(), segment.end);
+        let size = self.size_of(&state, state.positions.on_disk(), segment.end);
         if !home.policy.journals(size) {
             return None;
         }
@@ -234,7 +240,8 @@ impl Log {
         let bytes_are_all = || bytes.iter().map(|piece| piece.len()).sum::<usize>() == len as usize;
         assert!(bytes.len() > 8 || bytes_are_all(), "an entry's pieces are its bytes");
         // A trial would make all of these logs write their segments, so it needs a lasting backlog.
-        let is_background = state.kept.offset == end && home.cache.holders() >= MANY_LOGS;
+        let is_background =
+            state.positions.kept().offset == end && home.cache.holders() >= MANY_LOGS;
         let size =
             if is_background && !home.policy.has_backlog() { FlushSize::Small } else { size };
         Some(JournalAppend { entry, bytes, size, to })
@@ -259,8 +266,8 @@ impl Log {
     ) -> Result<bool, StorageError> {
         let (on_disk, lags, is_short) = {
             let mut state = self.state.borrow_mut();
-            let (on_disk, lags) = (state.on_disk(), state.lags());
-            if lags || on_disk.position == state.written.position {
+            let (on_disk, lags) = (state.positions.on_disk(), state.lags());
+            if lags || on_disk.position == state.positions.written().position {
                 state.write_behind_at = self.next_write_behind(on_disk.position);
             }
             let is_short = state.is_short_of_room(to.segment, to.position);
@@ -274,20 +281,21 @@ impl Log {
                 Journaled::Durable => {
                     let mut state = self.state.borrow_mut();
                     assert!(
-                        state.durable().offset <= to.offset,
+                        state.positions.durable().offset <= to.offset,
                         "the journaled offset never decreases"
                     );
                     assert_eq!(
-                        to.segment, state.written.segment,
+                        to.segment,
+                        state.positions.written().segment,
                         "journaled bytes belong to the segment being written"
                     );
                     assert!(
                         to.offset <= state.log_end,
                         "the journaled offset is at most the log end offset"
                     );
-                    state.journaled = to;
+                    state.positions.on_journaled(to);
                     journal.policy.on_flushed(size, to.position - on_disk.position);
-                    if state.has_memory_only_bytes() {
+                    if state.positions.has_memory_only_bytes() {
                         state.kept_since = clock::now();
                     }
                     Ok(true)
@@ -334,7 +342,7 @@ impl Log {
             self.begin_flush().await;
             let is_done = {
                 let state = self.state.borrow();
-                state.synced.offset == state.log_end && state.is_segment_caught_up()
+                state.positions.synced().offset == state.log_end && state.is_segment_caught_up()
             };
             if is_done {
                 break;
@@ -344,7 +352,11 @@ impl Log {
         }
         let index = {
             let state = self.state.borrow();
-            assert_eq!(state.synced.offset, state.log_end, "all of a closed log is synced");
+            assert_eq!(
+                state.positions.synced().offset,
+                state.log_end,
+                "all of a closed log is synced"
+            );
             state.check();
             state.segments.len() - 1
         };
@@ -361,11 +373,11 @@ impl Log {
 impl LogState {
     pub(super) fn is_segment_caught_up(&self) -> bool {
         assert!(
-            self.written.segment < self.segments.len(),
+            self.positions.written().segment < self.segments.len(),
             "the written position is in an existing segment"
         );
-        self.synced.offset >= self.journaled.offset
-            && self.written.segment + 1 == self.segments.len()
+        self.positions.synced().offset >= self.positions.journaled().offset
+            && self.positions.written().segment + 1 == self.segments.len()
     }
 }
 
@@ -412,7 +424,7 @@ mod tests {
             // The disk works again, but the segment still lacks the journaled bytes.
             disk.set_failing(None);
             assert!(matches!(log.sync_segments().await, Err(StorageError::Offline)));
-            assert_eq!(log.state.borrow().synced.offset, Offset(0));
+            assert_eq!(log.state.borrow().positions.synced().offset, Offset(0));
         };
         machine.block_on(body).unwrap();
     }
@@ -516,7 +528,7 @@ mod tests {
             runtime::timer::sleep(Duration::from_millis(5)).await;
             let (written, synced) = {
                 let state = log.state.borrow();
-                (state.written.offset, state.synced.offset)
+                (state.positions.written().offset, state.positions.synced().offset)
             };
             assert_eq!((written, synced), (Offset(2), Offset(1)));
             const ENOSPC: i32 = 28;
@@ -526,7 +538,7 @@ mod tests {
             // Retry as the journal does before it reuses a file. The journal must not discard bytes
             // that the kernel has dropped.
             assert!(log.sync_segments().await.is_err());
-            assert_eq!(log.state.borrow().synced.offset, Offset(1));
+            assert_eq!(log.state.borrow().positions.synced().offset, Offset(1));
             assert!(home.health().failure().is_some());
         };
         machine.block_on(body).unwrap();

@@ -109,7 +109,7 @@ impl Log {
     /// Whether the files alone hold all records and the log start offset.
     fn is_synced_for_handover(&self) -> bool {
         let state = self.state.borrow();
-        let is_synced = state.synced.offset == state.log_end;
+        let is_synced = state.positions.synced().offset == state.log_end;
         is_synced && state.is_segment_caught_up() && self.stored_start.get() == state.log_start
     }
 
@@ -164,7 +164,11 @@ impl Log {
         self.forget();
         let mut state = self.state.borrow_mut();
         assert_eq!(state.removing, 0, "no segment is being removed");
-        assert_eq!(state.synced, state.written, "the new owner takes all of the log as fsynced");
+        assert_eq!(
+            state.positions.synced(),
+            state.positions.written(),
+            "the new owner takes all of the log as fsynced"
+        );
         LogHandover {
             id: self.id,
             dir,

@@ -15,6 +15,7 @@ use crate::directory::tenant::{Tenant, TenantMarks};
 use crate::journal::frame::{Entry, EntryKind, LogPosition};
 use crate::log::leader_epochs::LeaderEpochs;
 use crate::log::left_tails::label;
+use crate::log::positions::{Reached, WritePositions};
 use crate::log::segment::{LogSegment, Slab};
 use model::io_sizes::{WRITE_FACTOR_MAX, WRITTEN_AFTER, WRITTEN_BYTES};
 use model::limits::DISK_BLOCK_BYTES;
@@ -142,17 +143,7 @@ pub(super) struct LogState {
     pub(super) segments: Vec<LogSegment>,
     pub(super) log_start: Offset,
     pub(super) log_end: Offset,
-    /// The position up to which the segment files are written.
-    pub(super) written: Reached,
-    /// The position up to which the segment files are fsynced. It is never beyond `written`.
-    pub(super) synced: Reached,
-    /// The position up to which the journal holds bytes that the segments may lack. It matters only
-    /// while it is beyond `synced`, and is then in the same segment as `written`.
-    pub(super) journaled: Reached,
-    /// The position up to which shared memory holds bytes that the disk may lack.
-    /// `Log::mark_written_in_shared_memory` advances it. It matters only while it is beyond
-    /// `written`, and is then in the same segment.
-    pub(super) kept: Reached,
+    pub(super) positions: WritePositions,
     /// The time from which the deadline for writing shared-memory bytes to the segment
     /// (`WRITTEN_AFTER`) counts: when bytes first were only in shared memory, or the last segment
     /// write since then.
@@ -190,15 +181,6 @@ pub(super) struct LogState {
     /// A measure of the bytes recently written to the segments, which sizes preallocation.
     /// `age_preallocation` halves it periodically.
     pub(super) recent_bytes: u64,
-}
-
-/// A position in the log: byte `position` of the segment with index `segment`, where `offset` is
-/// the next offset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Reached {
-    pub(super) segment: usize,
-    pub(super) position: u32,
-    pub(super) offset: Offset,
 }
 
 pub(super) fn new_history() -> u64 {
@@ -280,10 +262,7 @@ impl Log {
                 segments,
                 log_start,
                 log_end,
-                written: reached,
-                synced: reached,
-                journaled: reached,
-                kept: reached,
+                positions: WritePositions::at(reached),
                 kept_since: Nanos::default(),
                 write_behind_at: 0,
                 needs_room: false,
@@ -412,13 +391,13 @@ impl Log {
     #[must_use]
     pub fn is_dirty(&self, durable: bool) -> bool {
         let state = self.state.borrow();
-        if state.safe().offset < state.log_end {
+        if state.positions.safe().offset < state.log_end {
             return !state.offline;
         }
         // A sync that a full disk prevented waits for its backoff. New appends are flushed, and
         // rejected, without delay.
         let needs_sync = durable
-            && state.durable().offset < state.log_end
+            && state.positions.durable().offset < state.log_end
             && clock::now() >= state.sync_retry_at;
         let factor = self.write_factor(&state);
         !state.offline && (needs_sync || state.lags() || state.is_memory_write_due(factor))
@@ -429,7 +408,7 @@ impl Log {
     /// write to an eighth of the log's share of the tail cache, and of the segment's allocated
     /// space.
     fn write_factor(&self, state: &LogState) -> u32 {
-        let allocated = state.segments[state.written.segment].allocated;
+        let allocated = state.segments[state.positions.written().segment].allocated;
         let bytes = (self.home.borrow().cache.share_bytes() as u64).min(allocated) / 8;
         (bytes / u64::from(WRITTEN_BYTES)).clamp(1, WRITE_FACTOR_MAX) as u32
     }
@@ -439,7 +418,8 @@ impl Log {
     #[must_use]
     pub fn sync_retry_at(&self) -> Option<Nanos> {
         let state = self.state.borrow();
-        let waits = state.durable().offset < state.log_end && clock::now() < state.sync_retry_at;
+        let waits =
+            state.positions.durable().offset < state.log_end && clock::now() < state.sync_retry_at;
         (waits && !state.offline).then_some(state.sync_retry_at)
     }
 
@@ -454,10 +434,10 @@ impl Log {
         let phase = phase_of(self.number / LOGS_PER_TICK, WRITE_TICK_NS);
         let due = Nanos(latest - (latest + phase) % WRITE_TICK_NS).max(state.lag_retry_at);
         assert!(
-            state.kept.offset <= state.log_end,
+            state.positions.kept().offset <= state.log_end,
             "the shared-memory offset is at most the log end offset"
         );
-        state.has_memory_only_bytes().then_some(due)
+        state.positions.has_memory_only_bytes().then_some(due)
     }
 
     /// Counts all appends as written if shared memory holds them, so that they survive a process
@@ -466,12 +446,12 @@ impl Log {
     pub fn mark_written_in_shared_memory(&self) -> bool {
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
-        let (index, safe) = (state.segments.len() - 1, state.safe());
+        let (index, safe) = (state.segments.len() - 1, state.positions.safe());
         let active = &mut state.segments[index];
         // The segment must already have space for the bytes, so that a full disk cannot lose them
         // and recovery looks for them there.
         let end = u64::from(active.end).next_multiple_of(DISK_BLOCK_BYTES as u64);
-        let has_place = state.written.segment == index && end <= active.allocated;
+        let has_place = state.positions.written().segment == index && end <= active.allocated;
         let is_held = active.lasting_from.is_some_and(|from| from <= safe.position);
         let may_keep = self.home().cache.lasts() && !self.is_leaving.get();
         // A partition's first batch does not create its segment, because thousands may come at once.
@@ -481,11 +461,12 @@ impl Log {
         }
         let (base, end) = (active.base, active.end);
         active.publish(safe.position, |position| label(self.home().id(), self.id, base, position));
-        if !state.has_memory_only_bytes() {
+        if !state.positions.has_memory_only_bytes() {
             state.kept_since = clock::now();
         }
-        state.kept = Reached { segment: index, position: end, offset: state.log_end };
-        assert!(safe.offset <= state.kept.offset, "the safe offset never decreases");
+        let kept = Reached { segment: index, position: end, offset: state.log_end };
+        state.positions.on_kept(kept);
+        assert!(safe.offset <= state.positions.kept().offset, "the safe offset never decreases");
         true
     }
 
@@ -493,7 +474,10 @@ impl Log {
     #[must_use]
     pub fn flushed(&self) -> Flushed {
         let state = self.state.borrow();
-        Flushed { written: state.safe().offset, durable: state.durable().offset }
+        Flushed {
+            written: state.positions.safe().offset,
+            durable: state.positions.durable().offset,
+        }
     }
 
     /// Whether the log rejects appends, because it is deleted or a disk error took it or its
@@ -546,15 +530,16 @@ impl Log {
     pub fn unsynced_records(&self) -> i64 {
         let state = self.state.borrow();
         assert!(
-            state.durable().offset <= state.log_end,
+            state.positions.durable().offset <= state.log_end,
             "the durable offset is at most the log end offset"
         );
-        state.log_end.since(state.durable().offset)
+        state.log_end.since(state.positions.durable().offset)
     }
 
     /// The bytes that are written to the current segment but not fsynced.
     pub(crate) fn unsynced_bytes(&self) -> u32 {
-        let LogState { written, synced, .. } = &*self.state.borrow();
+        let positions = &self.state.borrow().positions;
+        let (written, synced) = (positions.written(), positions.synced());
         assert!(synced.offset <= written.offset, "the synced offset is at most the written offset");
         let from = if synced.segment == written.segment { synced.position } else { 0 };
         written.position - from
@@ -563,7 +548,7 @@ impl Log {
     /// The `Synced` journal entry with the position up to which the segments are fsynced.
     pub(crate) fn synced_entry(&self) -> Entry {
         let state = self.state.borrow();
-        let Reached { segment, position, offset } = state.synced;
+        let Reached { segment, position, offset } = state.positions.synced();
         let at = LogPosition { segment: state.segments[segment].base, position, offset };
         Entry::note(EntryKind::Synced, self.id, at)
     }
@@ -631,7 +616,10 @@ impl Log {
         let empty_end = (batch.record_count() == 0).then_some(state.log_end);
         self.empty_below.set(empty_end.or(self.empty_below.get()).or(Some(base)));
         assert!(active.base <= base, "a batch lies in its segment");
-        assert!(state.written.offset <= base, "nothing is written before it is appended");
+        assert!(
+            state.positions.written().offset <= base,
+            "nothing is written before it is appended"
+        );
         self.home.borrow().policy.on_appended(bytes.len());
         if !self.holds_slabs.replace(true) {
             self.home().cache.on_holder(true);
@@ -650,7 +638,7 @@ impl Log {
     /// Discards all appends that would not survive a process crash: those that are in neither a
     /// segment file, the journal nor shared memory.
     pub(super) fn drop_unwritten(&self, state: &mut LogState) {
-        let Reached { segment, position, offset } = state.safe();
+        let Reached { segment, position, offset } = state.positions.safe();
         assert!(segment < state.segments.len(), "the safe position is in an existing segment");
         assert!(offset <= state.log_end, "the safe offset is at most the log end offset");
         assert!(state.log_start <= offset, "the log start offset is at most the safe offset");
@@ -701,7 +689,8 @@ impl Log {
     /// Evicts the oldest slab if all of it is written to its segment.
     pub(crate) fn evict_oldest_slab(&self) -> Option<ChunkWriter> {
         let mut state = self.state.borrow_mut();
-        let LogState { segments, written, flushing, .. } = &mut *state;
+        let written = state.positions.written();
+        let LogState { segments, flushing, .. } = &mut *state;
         let index = segments.iter().position(|segment| !segment.slabs.is_empty())?;
         let is_active = index + 1 == segments.len();
         let segment = &mut segments[index];
@@ -737,7 +726,7 @@ impl Log {
     /// Whether the segment file lacks bytes that the journal or shared memory already holds.
     pub(crate) fn is_behind(&self) -> bool {
         let state = self.state.borrow();
-        state.safe().offset > state.written.offset
+        state.positions.safe().offset > state.positions.written().offset
     }
 
     pub(crate) fn caches_slabs(&self) -> bool {
@@ -748,7 +737,7 @@ impl Log {
 impl Drop for Log {
     /// Returns the slabs to the tail cache, whose budget outlives its logs.
     fn drop(&mut self) {
-        let keeps = self.state.get_mut().has_memory_only_bytes() && !self.is_deleted();
+        let keeps = self.state.get_mut().positions.has_memory_only_bytes() && !self.is_deleted();
         for segment in std::mem::take(&mut self.state.get_mut().segments) {
             if keeps {
                 // The log was not closed, so the bytes that are only in shared memory must stay
@@ -777,75 +766,44 @@ impl LogState {
             "the log start offset is at most the log end offset"
         );
         assert!(active.base <= self.log_end, "the active segment begins in the log");
+        self.positions.check();
         assert!(
-            self.synced.offset <= self.written.offset,
-            "the synced offset is at most the written offset"
-        );
-        assert!(
-            self.written.offset <= self.log_end,
+            self.positions.written().offset <= self.log_end,
             "the written offset is at most the log end offset"
         );
         assert!(
-            self.synced.segment <= self.written.segment,
-            "the synced segment is not after the written segment"
-        );
-        assert!(
-            self.written.segment < self.segments.len(),
+            self.positions.written().segment < self.segments.len(),
             "the written position is in an existing segment"
         );
-        let written = &self.segments[self.written.segment];
-        assert!(self.written.position <= written.end, "the written position is within its segment");
+        let written = &self.segments[self.positions.written().segment];
         assert!(
-            written.base <= self.written.offset,
-            "the written offset is at least its segment's base offset"
+            self.positions.written().position <= written.end,
+            "the written position is within its segment"
         );
-        let is_same_segment = self.synced.segment == self.written.segment;
         assert!(
-            !is_same_segment || self.synced.position <= self.written.position,
-            "the synced position is at most the written position"
+            written.base <= self.positions.written().offset,
+            "the written offset is at least its segment's base offset"
         );
         assert!(self.flush_serving <= self.flush_next, "the flush lock serves only issued tickets");
         assert!(
-            self.safe().offset <= self.log_end,
+            self.positions.safe().offset <= self.log_end,
             "the safe offset is at most the log end offset"
         );
     }
 
-    /// The position up to which the log survives a power loss, in fsynced segments or in the
-    /// journal.
-    pub(crate) fn durable(&self) -> Reached {
-        if self.journaled.offset > self.synced.offset { self.journaled } else { self.synced }
-    }
-
-    /// The position up to which the log survives a process crash, on disk or in shared memory.
-    pub(crate) fn safe(&self) -> Reached {
-        let on_disk = self.on_disk();
-        if self.kept.offset > on_disk.offset { self.kept } else { on_disk }
-    }
-
-    /// The position up to which the log is written to a segment or to the journal.
-    pub(super) fn on_disk(&self) -> Reached {
-        let durable = self.durable();
-        if durable.offset > self.written.offset { durable } else { self.written }
-    }
-
-    /// Whether any records that count as written are only in shared memory, and not yet on disk.
-    pub(super) fn has_memory_only_bytes(&self) -> bool {
-        self.kept.offset > self.on_disk().offset
-    }
-
     /// Whether enough bytes are only in shared memory to be worth a write.
     fn is_memory_write_due(&self, factor: u32) -> bool {
-        self.has_memory_only_bytes()
-            && self.kept.position >= self.on_disk().position + factor * WRITTEN_BYTES
+        self.positions.has_memory_only_bytes()
+            && self.positions.kept().position
+                >= self.positions.on_disk().position + factor * WRITTEN_BYTES
             && clock::now() >= self.lag_retry_at
     }
 
     /// Whether enough journaled bytes are missing from their segment to be worth a write.
     pub(crate) fn lags(&self) -> bool {
-        let durable = self.durable();
-        durable.segment == self.written.segment
-            && durable.position > self.written.position.max(self.write_behind_at)
+        let durable = self.positions.durable();
+        durable.segment == self.positions.written().segment
+            && durable.position > self.positions.written().position.max(self.write_behind_at)
             && clock::now() >= self.lag_retry_at
     }
 
@@ -959,8 +917,8 @@ impl Tenant for Log {
 
     fn journaled(&self) -> (Offset, u32) {
         let state = self.state.borrow();
-        let Reached { offset, position, .. } = state.on_disk();
-        let is_behind = offset > state.written.offset;
+        let Reached { offset, position, .. } = state.positions.on_disk();
+        let is_behind = offset > state.positions.written().offset;
         (offset, if is_behind { state.write_behind_at.saturating_sub(position) } else { 0 })
     }
 

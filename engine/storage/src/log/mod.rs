@@ -23,6 +23,7 @@ pub(crate) mod examination;
 pub mod log;
 pub mod moving;
 pub mod open;
+mod positions;
 mod preallocate;
 pub(crate) mod read;
 pub(crate) mod recovery;

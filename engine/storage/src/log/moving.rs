@@ -164,10 +164,10 @@ impl Move {
     /// The written parts of the log's segment files.
     fn originals(&self) -> Vec<Part> {
         let state = self.log.state.borrow();
-        let segments = state.segments[..=state.written.segment].iter().enumerate();
+        let segments = state.segments[..=state.positions.written().segment].iter().enumerate();
         let parts = segments.map(|(index, segment)| {
-            let is_sealed = index < state.written.segment;
-            let bytes = if is_sealed { segment.end } else { state.written.position };
+            let is_sealed = index < state.positions.written().segment;
+            let bytes = if is_sealed { segment.end } else { state.positions.written().position };
             Part {
                 stem: stem_of(segment.base, segment.compacted),
                 base: segment.base,
@@ -421,7 +421,7 @@ impl Log {
     /// offset.
     async fn sync_for_leaving(&self) -> Result<(), StorageError> {
         assert!(self.is_leaving.get(), "nothing becomes safe meanwhile");
-        while self.state.borrow().synced.offset < self.flushed().written {
+        while self.state.borrow().positions.synced().offset < self.flushed().written {
             self.flush_segment(true).await?;
         }
         match self.log_start() {
@@ -434,14 +434,22 @@ impl Log {
     fn switch_directory(&self, home: &Rc<LogDir>) {
         let mut state = self.state.borrow_mut();
         assert!(state.flushing && state.readers == 0, "no flush or read uses the segments");
-        assert_eq!(state.synced.offset, state.safe().offset, "the target has all safe records");
+        assert_eq!(
+            state.positions.synced().offset,
+            state.positions.safe().offset,
+            "the target has all safe records"
+        );
         for segment in &mut state.segments {
             segment.close_files();
             // The slabs' labels in shared memory would point recovery to the old directory.
             segment.unpublish_all();
         }
-        let written = state.written;
-        assert_eq!(written.offset, state.synced.offset, "all written records were copied");
+        let written = state.positions.written();
+        assert_eq!(
+            written.offset,
+            state.positions.synced().offset,
+            "all written records were copied"
+        );
         state.segments[written.segment].allocated = u64::from(block_floor(written.position));
         state.preallocated = Charge::new(home.reserve().preallocation());
         let corruption = self.home().corruptions.borrow_mut().remove_entry(&self.id);

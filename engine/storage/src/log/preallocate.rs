@@ -22,7 +22,7 @@ fn whole_blocks(bytes: u32) -> u64 {
 impl LogState {
     /// The allocated bytes beyond the last appended batch of the segment that is being written.
     fn preallocated_bytes(&self) -> u64 {
-        let segment = &self.segments[self.written.segment];
+        let segment = &self.segments[self.positions.written().segment];
         segment.allocated.saturating_sub(whole_blocks(segment.end))
     }
 
@@ -35,7 +35,8 @@ impl LogState {
 
     fn ahead_bytes(&self) -> u64 {
         const { assert!(AHEAD_BYTES_MIN.is_multiple_of(DISK_BLOCK_BYTES as u64)) };
-        let unwritten = self.safe().position.saturating_sub(self.written.position);
+        let unwritten =
+            self.positions.safe().position.saturating_sub(self.positions.written().position);
         (self.recent_bytes / 2)
             .max(2 * u64::from(unwritten))
             .clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX)
@@ -47,7 +48,7 @@ impl LogState {
 
     /// Whether shared memory would soon refuse appends beyond `end`, for lack of allocated space.
     pub(super) fn is_short_of_room(&self, index: usize, end: u32) -> bool {
-        (self.needs_room || self.has_memory_only_bytes())
+        (self.needs_room || self.positions.has_memory_only_bytes())
             && self.segments[index].allocated < whole_blocks(end) + self.ahead_bytes() / 2
     }
 }
@@ -137,7 +138,7 @@ impl Log {
             return;
         }
         self.begin_flush().await;
-        let index = self.state.borrow().written.segment;
+        let index = self.state.borrow().positions.written().segment;
         let has_space = self.state.borrow().preallocated_bytes() > 0;
         if has_space
             && !self.is_offline()
@@ -149,7 +150,7 @@ impl Log {
                 segment.allocated = segment.allocated.min(whole_blocks(segment.end));
                 segment.allocated
             };
-            let written = self.state.borrow().written.position;
+            let written = self.state.borrow().positions.written().position;
             assert!(u64::from(written) <= length, "no written byte is released");
             // After a failure the space stays with the file until its segment is closed.
             let _ = file.truncate(length).await;

@@ -109,7 +109,7 @@ impl Log {
     ) -> Result<ReadEnd, StorageError> {
         let _reading = Reading::begin(self).await;
         // The log may have been truncated since the caller chose `below`.
-        let below = below.min(self.state.borrow().safe().offset);
+        let below = below.min(self.state.borrow().positions.safe().offset);
         let (mut offset, mut total) = (offset, 0);
         while offset >= self.log_start() && offset < below {
             let left = bytes_max.saturating_sub(total);
@@ -561,9 +561,9 @@ impl LogState {
     /// The position up to which a segment is written to its file.
     pub(super) fn written_end(&self, index: usize) -> u32 {
         assert!(index < self.segments.len(), "the segment index is in range");
-        match index.cmp(&self.written.segment) {
+        match index.cmp(&self.positions.written().segment) {
             Ordering::Less => self.segments[index].end,
-            Ordering::Equal => self.written.position,
+            Ordering::Equal => self.positions.written().position,
             Ordering::Greater => 0,
         }
     }
@@ -573,6 +573,6 @@ impl LogState {
     /// a direct write to them completes.
     pub(super) fn stable_end(&self, index: usize) -> u32 {
         let (end, page) = (self.written_end(index), page_bytes() as u32);
-        if index < self.written.segment { end } else { end / page * page }
+        if index < self.positions.written().segment { end } else { end / page * page }
     }
 }

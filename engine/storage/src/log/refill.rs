@@ -111,7 +111,7 @@ impl Log {
         let start = {
             let state = self.state.borrow();
             let known = &state.segments[segment];
-            if known.base != base || segment > state.written.segment {
+            if known.base != base || segment > state.positions.written().segment {
                 return Ok(None);
             }
             known.corrupt_at.map_or(*met.start(), |at| at.min(*met.start()))
@@ -158,13 +158,13 @@ impl Log {
             let room = (state.written_end(corrupt.segment) - corrupt.position) as usize;
             (
                 room,
-                next.min(state.written.offset),
+                next.min(state.positions.written().offset),
                 state.segments[corrupt.segment].compacted.is_some(),
             )
         };
         let mut scanner = self.scanner(corrupt.segment, corrupt.offset).await;
         let mut source = self.source(corrupt.segment, &mut scanner)?;
-        let is_sealed = corrupt.segment < self.state.borrow().written.segment;
+        let is_sealed = corrupt.segment < self.state.borrow().positions.written().segment;
         let may_grow = is_sealed && !has_gaps && corrupt.end == ends_at && source.file.is_some();
         if !may_grow && (room == 0 || (source.end as usize) < corrupt.position as usize + room) {
             // The file is missing, or its end.

@@ -5,8 +5,9 @@
 
 use crate::StorageError;
 use crate::directory::reserve::with_reserve;
+use crate::directory::upgrade::Written;
 use crate::journal::journal::Journaled;
-use crate::log::log::{Log, Reached};
+use crate::log::log::Log;
 use crate::log::read::Reading;
 use crate::log::segment::LogSegment;
 use crate::log::side_files::START_FILE;
@@ -125,31 +126,35 @@ impl Log {
         }
         let max_timestamp = self.segment_max_timestamp(index).await?;
         let is_old = |ms| retention.is_expired(ms, || self.last_write_ms(index), now_ms);
-        Ok(is_old(max_timestamp) && self.legacy_segment_ms(index).is_none_or(is_old))
+        let extended = self.home().upgrade.borrow().as_ref().and_then(|upgrade| {
+            let state = self.state.borrow();
+            let segment = &state.segments[index];
+            let written = match segment.compacted {
+                None => Written::Appended(self.last_write_ms(index)),
+                Some(_) => Written::Copied(
+                    fs::modified_ms(&segment.log_path(&self.dir())).unwrap_or(i64::MAX),
+                ),
+            };
+            upgrade.retained_since(self.id, segment.base, written)
+        });
+        Ok(is_old(max_timestamp) && extended.is_none_or(is_old))
     }
 
-    /// If an older release wrote the segment, the write time from which it counted the retention.
-    fn legacy_segment_ms(&self, index: usize) -> Option<i64> {
-        let upgrade = self.home().upgrade.borrow().clone()?;
-        let state = self.state.borrow();
-        let segment = &state.segments[index];
-        let (written_ms, latest_ms) = match segment.compacted {
-            None => (self.last_write_ms(index), i64::MAX),
-            // Each compaction writes a new file, which must not postpone the deadline indefinitely.
-            Some(_) => {
-                (fs::modified_ms(&segment.log_path(&self.dir())).unwrap_or(i64::MAX), upgrade.at_ms)
-            }
-        };
-        upgrade.covers(self.id, segment.base, written_ms).then_some(written_ms.min(latest_ms))
-    }
-
-    /// If a tiered object with this write time can have records of an older release, the time from
-    /// which their retention counts. Objects do not follow the bounds of segments, so that applies
-    /// to all objects of a partition that had segments at the upgrade.
+    /// Whether a tiered object of this log is older than `retention.ms`.
     #[must_use]
-    pub fn legacy_object_ms(&self, written_ms: i64) -> Option<i64> {
-        let upgrade = self.home().upgrade.borrow().clone()?;
-        upgrade.covers(self.id, Offset::ZERO, written_ms).then_some(written_ms.min(upgrade.at_ms))
+    pub fn is_object_expired(
+        &self,
+        retention: Retention,
+        max_timestamp: i64,
+        written_ms: i64,
+        now_ms: i64,
+    ) -> bool {
+        let is_old = |ms| retention.is_expired(ms, || written_ms, now_ms);
+        // Objects do not follow the bounds of segments, so each counts as a copy of the first one.
+        let extended = self.home().upgrade.borrow().as_ref().and_then(|upgrade| {
+            upgrade.retained_since(self.id, Offset::ZERO, Written::Copied(written_ms))
+        });
+        is_old(max_timestamp) && extended.is_none_or(is_old)
     }
 
     /// The time of a segment's last write, in milliseconds since the Unix epoch.
@@ -249,7 +254,7 @@ impl Log {
         while result.is_ok() {
             let sealed = {
                 let state = self.state.borrow();
-                state.written.segment + 1 == state.segments.len()
+                state.positions.written().segment + 1 == state.segments.len()
             };
             if sealed {
                 break;
@@ -299,13 +304,10 @@ impl Log {
         let state = &mut *state;
         let next_bases = state.segments.iter().skip(1).map(|segment| segment.base);
         let count = next_bases.take_while(|base| *base <= state.log_start).count();
-        let count = count.min(state.written.segment).min(state.synced.segment);
+        let count =
+            count.min(state.positions.written().segment).min(state.positions.synced().segment);
         assert!(state.flushing && state.readers == 0, "no flush or read uses the segments");
-        let shift = |reached: &mut Reached| reached.segment = reached.segment.saturating_sub(count);
-        shift(&mut state.written);
-        shift(&mut state.synced);
-        shift(&mut state.journaled);
-        shift(&mut state.kept);
+        state.positions.on_segments_removed(count);
         let removed = state.segments.drain(..count).collect();
         self.count_slabs(state);
         removed

@@ -83,7 +83,7 @@ impl Log {
         let (index, identity) = {
             let state = self.state.borrow();
             let Range { start, end } = pass.offsets;
-            pass.offsets = start.max(state.log_start)..end.min(state.written.offset);
+            pass.offsets = start.max(state.log_start)..end.min(state.positions.written().offset);
             let index = state.segment_of(pass.offsets.start);
             (index, state.identity(index))
         };
@@ -146,7 +146,10 @@ impl Log {
             Some(loaded) => Some(loaded),
             None => fs::read(&path).await.ok().and_then(|bytes| self.decode_index(index, &bytes)),
         };
-        assert!(index <= self.state.borrow().written.segment, "a read keeps its segment");
+        assert!(
+            index <= self.state.borrow().positions.written().segment,
+            "a read keeps its segment"
+        );
         let segment = &self.state.borrow().segments[index];
         let mut scanner = Scanner::new(segment, known);
         let entry = scanner.index.entry_before(from.since(segment.base)).copied();
@@ -168,11 +171,11 @@ impl Log {
         scanner: &mut Scanner,
     ) -> Result<Source, StorageError> {
         let (state, home) = (self.state.borrow(), self.home());
-        assert!(index <= state.written.segment, "only written segments are verified");
+        assert!(index <= state.positions.written().segment, "only written segments are verified");
         scanner.epochs.clone_from(&state.epochs);
-        scanner.offsets.end = match index < state.written.segment {
+        scanner.offsets.end = match index < state.positions.written().segment {
             true => state.segments[index + 1].base,
-            false => state.written.offset,
+            false => state.positions.written().offset,
         };
         let mut source =
             match Source::open(&state.segments[index].log_path(&self.dir()), home.direct) {
@@ -221,7 +224,7 @@ impl Log {
         if self.state.borrow().segments[index].compacted.is_some() {
             rebuilt.iter_mut().for_each(|own| own.seal(position));
         }
-        let is_sealed = index < self.state.borrow().written.segment
+        let is_sealed = index < self.state.borrow().positions.written().segment
             && position == self.state.borrow().segments[index].end;
         let has_no_empty = is_sealed && rebuilt.as_ref().is_some_and(|it| !it.may_have_empty_batch);
         let mut is_outdated = false;

@@ -3,7 +3,8 @@
 use crate::directory::open_file::OpenFile;
 use crate::error::StorageError;
 use crate::journal::frame::{Entry, EntryKind, LogPosition};
-use crate::log::log::{Log, Reached, block_floor, create_file, open_file};
+use crate::log::log::{Log, block_floor, create_file, open_file};
+use crate::log::positions::Reached;
 use crate::log::segment::LogSegment;
 use crate::write_policy::{FlushSize, WriteKind};
 use model::Offset;
@@ -58,11 +59,11 @@ impl Log {
     pub(crate) async fn flush_segment(&self, durable: bool) -> Result<(), StorageError> {
         let (index, from, end, ends_at, sealing) = {
             let state = self.state.borrow();
-            let index = state.written.segment;
+            let index = state.positions.written().segment;
             let successor = state.segments.get(index + 1).map(|next| next.base);
             let ends_at = successor.unwrap_or(state.log_end);
             let end = state.segments[index].end;
-            (index, state.written.position, end, ends_at, successor.is_some())
+            (index, state.positions.written().position, end, ends_at, successor.is_some())
         };
         assert!(from <= end, "the written position is within the segment");
         if from < end {
@@ -72,7 +73,9 @@ impl Log {
                 self.sync_metadata().await?;
             }
             self.write_range(index, &file, from, end, ends_at, durable).await?;
-        } else if durable && self.state.borrow().synced != self.state.borrow().written {
+        } else if durable
+            && self.state.borrow().positions.synced() != self.state.borrow().positions.written()
+        {
             // Boxed, as `seal` is below, so that rare paths do not enlarge every log's flush
             // future.
             Box::pin(self.sync_written(index)).await?;
@@ -91,8 +94,12 @@ impl Log {
         let unindexed_bytes_max = self.home().sync_behind.unindexed_bytes_max();
         Ref::filter_map(self.state.borrow(), |state| {
             let segment = &state.segments[index];
-            assert_eq!(state.synced, state.written, "a stored index covers only synced bytes");
-            let unindexed = state.synced.position - segment.index_length.unwrap_or(0);
+            assert_eq!(
+                state.positions.synced(),
+                state.positions.written(),
+                "a stored index covers only synced bytes"
+            );
+            let unindexed = state.positions.synced().position - segment.index_length.unwrap_or(0);
             let is_whole = segment.index.is_some() && segment.corrupt_at.is_none();
             (is_whole && u64::from(unindexed) > unindexed_bytes_max).then_some(segment)
         })
@@ -102,7 +109,7 @@ impl Log {
     /// Stores the index of the active segment, so that recovery need not read the whole segment.
     /// The file is not fsynced: if a power loss tears it, it is ignored.
     async fn store_index_so_far(&self, index: usize) {
-        let end = self.state.borrow().synced.position;
+        let end = self.state.borrow().positions.synced().position;
         let stored = {
             let Some(segment) = self.index_to_store(index) else { return };
             let encoded = segment.index.as_ref().map(|known| known.encode(u64::from(end)));
@@ -116,7 +123,7 @@ impl Log {
 
     /// Fsyncs the bytes that are already written.
     async fn sync_written(&self, index: usize) -> Result<(), StorageError> {
-        let written = self.state.borrow().written;
+        let written = self.state.borrow().positions.written();
         let file = self.file_for_writing(index).await?;
         self.sync_metadata().await?;
         self.sync_file(index, &file).await?;
@@ -130,7 +137,8 @@ impl Log {
     async fn journal_first_sync(&self, Reached { segment, position, offset }: Reached) {
         let (is_first, segment) = {
             let state = self.state.borrow();
-            let is_first = state.synced.position == 0 && state.durable().offset < offset;
+            let is_first =
+                state.positions.synced().position == 0 && state.positions.durable().offset < offset;
             (is_first, state.segments[segment].base)
         };
         if let Some(journal) = self.home().journal.clone().filter(|_| is_first) {
@@ -143,12 +151,15 @@ impl Log {
 
     pub(super) fn on_synced(&self, reached: Reached) {
         let mut state = self.state.borrow_mut();
-        assert!(state.synced.offset <= reached.offset, "the synced offset never decreases");
         assert!(
-            reached.offset <= state.written.offset,
+            state.positions.synced().offset <= reached.offset,
+            "the synced offset never decreases"
+        );
+        assert!(
+            reached.offset <= state.positions.written().offset,
             "the synced offset is at most the written offset"
         );
-        state.synced = reached;
+        state.positions.on_synced(reached);
         drop(state);
         if let Some(journal) = &self.home().journal {
             journal.queue_synced_entry(self);
@@ -161,7 +172,7 @@ impl Log {
     /// # Errors
     /// As `flush`, but no append is discarded.
     pub(crate) async fn sync_segments(&self) -> Result<(), StorageError> {
-        let wanted = self.state.borrow().on_disk().offset;
+        let wanted = self.state.borrow().positions.on_disk().offset;
         self.sync_segments_to(wanted).await
     }
 
@@ -173,7 +184,7 @@ impl Log {
             // The log may have been truncated meanwhile.
             let reached = {
                 let state = self.state.borrow();
-                state.synced.offset >= wanted.min(state.log_end)
+                state.positions.synced().offset >= wanted.min(state.log_end)
             };
             if reached || self.is_deleted() {
                 return self.end_flush(Ok(()));
@@ -200,7 +211,7 @@ impl Log {
         }
         runtime::spawn(async move {
             self.begin_flush().await;
-            let safe = self.state.borrow().safe();
+            let safe = self.state.borrow().positions.safe();
             let result = if self.is_offline() { Ok(()) } else { self.write_up_to(safe).await };
             // A failure is reported by the directory's health, or by the log's next flush.
             let _ = self.end_flush(result);
@@ -211,7 +222,7 @@ impl Log {
     /// Writes the bytes up to `to` that are only in the journal or in shared memory to their
     /// segment, without an fsync.
     pub(super) async fn write_up_to(&self, to: Reached) -> Result<(), StorageError> {
-        let from = self.state.borrow().written;
+        let from = self.state.borrow().positions.written();
         if from.offset >= to.offset {
             return Ok(());
         }
@@ -283,13 +294,13 @@ impl Log {
         // otherwise an fsync of the whole file must follow.
         let dsync = durable && {
             let state = self.state.borrow();
-            state.synced == state.written
+            state.positions.synced() == state.positions.written()
         };
         // Write a partly written block in a separate, concurrent operation, because ext4 hands a
         // direct write that spans written and unwritten extents to a worker thread. With dsync, do
         // not split: two device flushes cost more than the worker.
         let start = block_floor(from);
-        let (started, on_disk) = (clock::now(), self.state.borrow().on_disk());
+        let (started, on_disk) = (clock::now(), self.state.borrow().positions.on_disk());
         let size = self.size_of(&self.state.borrow(), on_disk, end.max(on_disk.position));
         let rest = if from == start || dsync { start } else { start + DISK_BLOCK_BYTES as u32 };
         let head = async {
@@ -314,12 +325,15 @@ impl Log {
         {
             let mut state = self.state.borrow_mut();
             assert!(end <= state.segments[index].end, "the write ends within the segment");
-            assert_eq!(state.written.position, from, "writes continue each other");
-            assert!(state.written.offset <= ends_at, "the written offset never decreases");
+            assert_eq!(state.positions.written().position, from, "writes continue each other");
+            assert!(
+                state.positions.written().offset <= ends_at,
+                "the written offset never decreases"
+            );
             assert!(u64::from(end) <= state.segments[index].allocated, "no write grows a file");
             state.segments[index].index_written(from, end);
             state.segments[index].unpublish(end);
-            state.written = reached;
+            state.positions.on_written(reached);
             state.recent_bytes += u64::from(end - from);
             state.kept_since = clock::now();
         }
@@ -329,7 +343,7 @@ impl Log {
         let new_bytes = end.saturating_sub(on_disk.position);
         self.report_write(durable, started, size, end - from, new_bytes);
         if durable {
-            if self.state.borrow().synced.position == 0 {
+            if self.state.borrow().positions.synced().position == 0 {
                 Box::pin(self.journal_first_sync(reached)).await;
             }
             self.on_synced(reached);
@@ -438,18 +452,27 @@ impl Log {
     async fn seal(&self, index: usize) -> Result<(), StorageError> {
         {
             let state = self.state.borrow();
-            assert_eq!(index, state.written.segment, "only the segment being written is sealed");
+            assert_eq!(
+                index,
+                state.positions.written().segment,
+                "only the segment being written is sealed"
+            );
             assert!(index + 1 < state.segments.len(), "a closed segment has a successor");
-            if state.written.position < state.segments[index].end {
+            if state.positions.written().position < state.segments[index].end {
                 return Ok(());
             }
         }
         self.store_index(index).await?;
         let mut state = self.state.borrow_mut();
         let next = state.segments[index + 1].base;
-        assert_eq!(state.written.offset, next, "the next segment starts where this one ends");
-        let reached = Reached { segment: index + 1, position: 0, offset: state.written.offset };
-        state.written = reached;
+        assert_eq!(
+            state.positions.written().offset,
+            next,
+            "the next segment starts where this one ends"
+        );
+        let reached =
+            Reached { segment: index + 1, position: 0, offset: state.positions.written().offset };
+        state.positions.on_written(reached);
         drop(state);
         self.on_synced(reached);
         Ok(())

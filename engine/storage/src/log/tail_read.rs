@@ -33,7 +33,7 @@ impl Log {
         out: &mut Vec<SharedBytes>,
     ) -> Option<ReadEnd> {
         let state = self.state.borrow();
-        assert!(below <= state.safe().offset, "only written records are read");
+        assert!(below <= state.positions.safe().offset, "only written records are read");
         let (mut empty_bytes, pieces) = (0, out.len());
         while offset < below {
             let index = state.segment_of(offset);
@@ -92,7 +92,7 @@ impl LogState {
 
     /// The position at which the batches below offset `below` end in a segment.
     fn end_cached(&self, index: usize, below: Offset) -> Option<u32> {
-        let safe = self.safe();
+        let safe = self.positions.safe();
         assert!(index <= safe.segment, "only safe bytes are read");
         let (end, end_offset) = if index < safe.segment {
             (self.segments[index].end, self.segments[index + 1].base)

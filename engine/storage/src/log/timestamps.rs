@@ -167,7 +167,7 @@ impl Log {
         }
         let mut state = self.state.borrow_mut();
         let (mut position, end) = (state.written_end(index), state.safe_end(index));
-        let is_sealed = index < state.written.segment;
+        let is_sealed = index < state.positions.written().segment;
         let segment = &mut state.segments[index];
         let mut max = segment.index.as_ref().map_or(-1, SegmentIndex::max_timestamp);
         while position < end
@@ -196,7 +196,7 @@ impl LogState {
                 (position, segment.base.plus(i64::from(relative)))
             }
             // The index covers only written bytes, so the batches after those are always scanned.
-            _ => (self.written_end(index), self.written.offset.max(segment.base)),
+            _ => (self.written_end(index), self.positions.written().offset.max(segment.base)),
         };
         Scan {
             position,
@@ -210,7 +210,7 @@ impl LogState {
     /// The position up to which a segment's bytes survive a process crash, and so are visible to
     /// readers.
     fn safe_end(&self, index: usize) -> u32 {
-        let safe = self.safe();
+        let safe = self.positions.safe();
         assert!(safe.segment < self.segments.len(), "the safe position is in an existing segment");
         match index.cmp(&safe.segment) {
             Ordering::Less => self.segments[index].end,

@@ -8,7 +8,8 @@ use crate::StorageError;
 use crate::journal::frame::{Entry, EntryKind, LogPosition};
 use crate::journal::journal::Journaled;
 use crate::log::index::SegmentIndex;
-use crate::log::log::{Log, Reached, block_floor, new_history, open_file};
+use crate::log::log::{Log, block_floor, new_history, open_file};
+use crate::log::positions::{Reached, WritePositions};
 use crate::log::segment::LogSegment;
 use crate::log::side_files::CLEANED_FILE;
 use model::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
@@ -72,12 +73,13 @@ impl Log {
         if self.is_offline() {
             return Err(StorageError::Offline);
         }
-        while self.state.borrow().synced.offset < self.log_end() {
+        while self.state.borrow().positions.synced().offset < self.log_end() {
             self.flush_segment(true).await?;
         }
         let state = self.state.borrow();
         assert_eq!(
-            state.synced.offset, state.log_end,
+            state.positions.synced().offset,
+            state.log_end,
             "a log is fully synced before it is truncated"
         );
         state.check();
@@ -101,7 +103,7 @@ impl Log {
         }
         let (path, was_sent) = {
             let state = self.state.borrow();
-            let active = &state.segments[state.written.segment];
+            let active = &state.segments[state.positions.written().segment];
             (active.log_path(&self.dir()), active.page_cache_end > place.position)
         };
         let last_block_if_sent = was_sent.then_some(last_block.as_slice());
@@ -109,7 +111,7 @@ impl Log {
         let kept = (place.position > 0).then_some(kept);
         truncate_files(&self.dir(), self.home().direct, &paths, kept).await?;
         let mut state = self.state.borrow_mut();
-        let index = state.written.segment;
+        let index = state.positions.written().segment;
         let active = &mut state.segments[index];
         active.allocated = u64::from(block_floor(place.position));
         active.last_block = last_block;
@@ -245,8 +247,7 @@ impl Log {
         // file is removed only if the truncation leaves nothing of it.
         gone.insert(0, before);
         let reached = Reached { segment: index, position: place.position, offset: place.offset };
-        (state.written, state.synced) = (reached, reached);
-        (state.journaled, state.kept) = (reached, reached);
+        state.positions = WritePositions::at(reached);
         (state.log_end, state.history) = (place.offset, new_history());
         state.epochs.truncate(place.offset);
         state.epochs_stored = false;
