@@ -23,7 +23,7 @@ use std::io::Write as _;
 #[derive(Parser, Debug)]
 #[command(
     name = "loadgen",
-    version = server::VERSION,
+    version = launcher::VERSION,
     max_term_width = 110,
     args_override_self = true,
     args_conflicts_with_subcommands = true,

@@ -79,7 +79,7 @@ fn dispatch(cli: Cli) -> Result<ExitStatus, Failure> {
         Some(Command::Selftest(args)) => on_runtime(|session| selftest::run(args, session)),
         Some(Command::Report(args)) => report::regenerate(&args),
         Some(Command::Site(args)) => report::site::run(&args),
-        Some(Command::Man { dir }) => server::man::write(cli::command(), &dir)
+        Some(Command::Man { dir }) => launcher::man::write(cli::command(), &dir)
             .map(|()| ExitStatus::Success)
             .map_err(Failure::usage),
         Some(Command::Schema) => report::schema(),

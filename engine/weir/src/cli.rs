@@ -4,8 +4,8 @@ use crate::{doctor, node_label, recovery, remote, tools};
 use admin::output;
 use clap::{Arg, ArgAction, Command};
 use clap_complete::Shell;
+use launcher::{serve, usage};
 use model::text::Secrets;
-use server::{serve, usage};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -28,7 +28,7 @@ pub fn command() -> Command {
             .value_parser(clap::value_parser!(PathBuf)),
     );
     let command = Command::new("weir")
-        .version(server::VERSION)
+        .version(launcher::VERSION)
         .about("A Kafka-compatible broker: one thread per core, on io_uring or epoll")
         .subcommand_required(true)
         .arg_required_else_help(true)
@@ -184,11 +184,11 @@ fn run(args: Vec<OsString>) -> ExitCode {
         }
         ("man", args) => {
             let dir: &PathBuf = args.get_one("dir").expect("clap requires it");
-            server::man::write(command(), dir)
+            launcher::man::write(command(), dir)
                 .map_or_else(|why| admin::failed(&why), |()| ExitCode::SUCCESS)
         }
         ("version", _) => {
-            output::write(format!("weir {}\n", server::VERSION).as_bytes());
+            output::write(format!("weir {}\n", launcher::VERSION).as_bytes());
             ExitCode::SUCCESS
         }
         ("serve", args) => serve::run(args),

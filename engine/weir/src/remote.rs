@@ -5,13 +5,13 @@ use admin::units::{display_bytes, display_seconds};
 use admin::view::{View, print_json};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use config::Config;
+use launcher::serve;
 use model::TopicId;
 use restore::{
     self, CheckOptions, CheckReport, Loss, RepairOptions, RepairReport, RestoreMode,
     RestoreOptions, RestoreReport, Severity,
 };
 use serde_json::json;
-use server::serve;
 use std::process::ExitCode;
 
 /// The exit code for a corrupt or missing object, as `weir inspect` has for a corrupt file.

@@ -46,7 +46,7 @@ pub(crate) fn serve_if_requested() -> Option<ExitCode> {
         return None;
     }
     runtime::process::die_with_parent();
-    Some(server::serve::main(args))
+    Some(launcher::serve::main(args))
 }
 
 /// The embedded cluster: one standalone broker, or several combined nodes. Dropping the value stops

@@ -89,7 +89,7 @@ pub(crate) fn command() -> Vec<String> {
 /// The commit that this program was built from, with "+" if it runs in a changed checkout of it.
 pub(crate) fn commit() -> Option<String> {
     let mark = if is_in_changed_checkout() == Some(true) { "+" } else { "" };
-    (server::COMMIT != "unknown").then(|| format!("{}{mark}", server::COMMIT))
+    (launcher::COMMIT != "unknown").then(|| format!("{}{mark}", launcher::COMMIT))
 }
 
 /// Whether the executable lies in a Git checkout of its own commit that has uncommitted changes.
@@ -102,7 +102,7 @@ fn is_in_changed_checkout() -> Option<bool> {
         let output = Command::new("git").arg("-C").arg(dir).args(args).output().ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
-    git(&["rev-parse", "HEAD"]).filter(|head| head.starts_with(server::COMMIT))?;
+    git(&["rev-parse", "HEAD"]).filter(|head| head.starts_with(launcher::COMMIT))?;
     let changed = git(&[
         "status",
         "--porcelain",

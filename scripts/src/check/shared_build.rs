@@ -17,7 +17,7 @@ pub(crate) fn complaints() -> Result<Vec<String>, String> {
     // A crate that macros use too is in the first tree twice, which can hide a difference.
     for edges in ["--edges=normal,build", "--edges=normal,no-proc-macro"] {
         let package = |name| tree(&format!("{edges} --package={name}"));
-        let engine = only_crates_of(&package("server")?, &package("loadgen")?);
+        let engine = only_crates_of(&package("launcher")?, &package("loadgen")?);
         complaints.extend(differences(("loadgen", &engine), ("weir", &package("weir")?)));
         let tests = tree(&format!("{edges},dev"))?;
         complaints.extend(differences(("xtask", &package("scripts")?), ("cargo test", &tests)));

@@ -74,7 +74,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "config",
         ],
     ),
-    ("engine/server", &["model", "config", "broker"]),
+    ("engine/launcher", &["model", "config", "broker"]),
     (
         "engine/tools/restore",
         &[
@@ -95,7 +95,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "engine/weir",
         &[
-            "server",
+            "launcher",
             "restore",
             "model",
             "runtime",
@@ -162,7 +162,10 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("engine/tools/deserializer", &["http", "model", "runtime"]),
-    ("loadgen", &["model", "runtime", "wire", "client", "http", "server", "properties", "config"]),
+    (
+        "loadgen",
+        &["model", "runtime", "wire", "client", "http", "launcher", "properties", "config"],
+    ),
     (
         "benches",
         &[
@@ -184,7 +187,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
 const DEVELOPMENT_CRATES: [&str; 3] = ["engine/testing/", "benches", "scripts"];
 
 /// The crates for which Cargo.toml enables debug assertions.
-const DEBUG_ASSERTIONS: [&str; 3] = ["engine/controller/", "engine/runtime/", "engine/server/"];
+const DEBUG_ASSERTIONS: [&str; 3] = ["engine/controller/", "engine/runtime/", "engine/launcher/"];
 
 /// The maximum length of a file in lines. `LONGER` lists the exceptions.
 const LINES_MAX: usize = 1000;

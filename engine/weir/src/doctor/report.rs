@@ -45,7 +45,7 @@ impl Report {
         let object = |Check { status, name, value, remedy }: &Check| json!({"status": status.name(), "check": name, "value": value, "remedy": remedy});
         let worst = [Status::Fail, Status::Warn].into_iter().find(|one| self.count(*one) > 0);
         let document = json!({
-            "version": server::VERSION,
+            "version": launcher::VERSION,
             "status": worst.unwrap_or(Status::Ok).name(),
             "checks": self.checks.iter().map(object).collect::<Vec<Value>>(),
         });
