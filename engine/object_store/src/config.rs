@@ -1,8 +1,8 @@
 //! Parses the `weir.remote.storage.*` settings.
 
 use crate::credential_source::{CREDENTIALS, KEY_SETTINGS, Lookup, Source, endpoint_from};
-use crate::endpoint;
 use crate::object::is_valid_key;
+use aws::endpoint;
 use http::Url;
 use http::proxy::Proxies;
 use percent_encoding::percent_decode_str;

@@ -1,7 +1,7 @@
 //! Chooses where credentials come from, by the settings and the `AWS_*` environment variables.
 
-use crate::endpoint;
-use crate::signing::AccessKey;
+use aws::endpoint;
+use aws::signing::AccessKey;
 use http::Url;
 use std::path::PathBuf;
 

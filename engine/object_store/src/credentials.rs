@@ -6,9 +6,9 @@
 use crate::credential_source::{CREDENTIALS, KEY_SETTINGS, Role, Source};
 use crate::error::{ErrorKind, Failure};
 use crate::rejection::as_name;
-use crate::signing::{AccessKey, is_token, query_of};
 use crate::store::Store;
 use crate::xml::Document;
+use aws::signing::{AccessKey, is_token, query_of};
 use http::Url;
 use http::client::{Client, Request};
 use http::proxy::Proxies;

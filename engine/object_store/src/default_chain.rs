@@ -6,8 +6,8 @@ use crate::credential_source::{
     KEY_VARIABLES, Lookup, Source, container, fixed, instance, web_identity,
 };
 use crate::credentials::Renewal;
-use crate::signing::AccessKey;
 use crate::store::system_tls;
+use aws::signing::AccessKey;
 use http::proxy::Proxies;
 use std::collections::BTreeMap;
 use std::io::ErrorKind::{NotADirectory, NotFound};

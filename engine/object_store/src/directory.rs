@@ -6,8 +6,8 @@
 use crate::checksum::in_slices;
 use crate::error::{ErrorKind, Failure};
 use crate::object::{Listed, Version, WHOLE_BYTES_MAX, is_valid_key};
-use crate::signing::hex;
 use crate::store::Store;
+use aws::signing::hex;
 use aws_lc_rs::digest;
 use model::crc32c;
 use runtime::buffer::{ChunkWriter, SharedBytes};

@@ -16,7 +16,6 @@ mod credential_source;
 mod credentials;
 mod default_chain;
 mod directory;
-mod endpoint;
 mod error;
 mod handle;
 mod object;
@@ -24,7 +23,6 @@ mod probe;
 mod rejection;
 mod s3;
 mod s3_documents;
-mod signing;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -37,12 +35,10 @@ pub use default_chain::find_access_key;
 pub use error::{ErrorKind, StoreError};
 pub use handle::Bucket;
 pub use object::{Listed, Version};
-pub use signing::{AccessKey, presign, query_of};
 pub use store::Store;
 
 /// The parts of the S3 protocol that a server needs too.
 pub mod protocol {
     pub use crate::checksum::{CRC32C_HEADER, MD5_HEADER, crc32c_of, md5_of};
-    pub use crate::signing::{Unsigned, authorization, sha256_hex};
     pub use crate::xml::Document;
 }

@@ -22,6 +22,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("engine/auth", &[]),
     ("engine/transport", &["model", "runtime", "wire", "auth", "properties"]),
     ("engine/http", &["runtime", "transport", "properties"]),
+    ("engine/aws", &["model", "runtime", "transport", "http", "properties"]),
     ("engine/storage", &["model", "runtime"]),
     ("engine/partition", &["model"]),
     (
@@ -35,9 +36,19 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("engine/controller", &["model", "metadata", "wire", "auth"]),
     (
         "engine/client",
-        &["model", "runtime", "wire", "auth", "transport", "http", "properties", "object_store"],
+        &[
+            "model",
+            "runtime",
+            "wire",
+            "auth",
+            "transport",
+            "http",
+            "properties",
+            "aws",
+            "object_store",
+        ],
     ),
-    ("engine/object_store", &["model", "runtime", "transport", "http"]),
+    ("engine/object_store", &["aws", "model", "runtime", "transport", "http"]),
     (
         "engine/quorum",
         &[
@@ -91,7 +102,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "wire",
         ],
     ),
-    ("engine/testing/fake_store", &["http", "object_store", "runtime", "transport"]),
+    ("engine/testing/fake_store", &["aws", "http", "object_store", "runtime", "transport"]),
     (
         "engine/weir",
         &[

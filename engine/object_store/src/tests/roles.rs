@@ -4,7 +4,7 @@ use super::support::{FAKE, SCRIPTED, assert_fails, bucket_of, response, script, 
 use crate::default_chain::find_access_key;
 use crate::error::ErrorKind;
 use crate::handle::Bucket;
-use crate::signing::timestamp;
+use aws::signing::timestamp;
 use fake_store::{ACCESS_KEY_ID, Fault, SECRET_ACCESS_KEY};
 use http::proxy::Proxies;
 use runtime::{all, clock, fs, timer};

@@ -2,11 +2,9 @@
 
 use crate::fault::{Fault, Operation, Request};
 use crate::state::{ACCESS_KEY_ID, BUCKET, FakeStore, REGION, SECRET_ACCESS_KEY};
+use aws::signing::{AccessKey, Unsigned, authorization};
 use http::incoming::Received;
-use object_store::AccessKey;
-use object_store::protocol::{
-    CRC32C_HEADER, Document, MD5_HEADER, Unsigned, authorization, crc32c_of, md5_of,
-};
+use object_store::protocol::{CRC32C_HEADER, Document, MD5_HEADER, crc32c_of, md5_of};
 use percent_encoding::percent_decode_str;
 use quick_xml::escape::escape;
 use runtime::buffer::SharedBytes;

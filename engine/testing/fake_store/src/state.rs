@@ -1,8 +1,8 @@
 //! The contents of the fake store, and the methods with which a test inspects and edits them.
 
 use crate::fault::{Fault, Operation, Request};
+use aws::signing::sha256_hex;
 use object_store::StoreConfig;
-use object_store::protocol::sha256_hex;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;

@@ -5,8 +5,10 @@ use model::calendar::format_utc;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::fmt::Write as _;
 
-pub(crate) const DATE_HEADER: &str = "x-amz-date";
-pub(crate) const PAYLOAD_HEADER: &str = "x-amz-content-sha256";
+/// The header with the time of the signature.
+pub const DATE_HEADER: &str = "x-amz-date";
+/// The header with the hash of the body.
+pub const PAYLOAD_HEADER: &str = "x-amz-content-sha256";
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
@@ -23,13 +25,13 @@ pub struct AccessKey {
 
 impl AccessKey {
     /// Whether the parts that are sent fit into a header.
-    pub(crate) fn is_well_formed(&self) -> bool {
+    pub fn is_well_formed(&self) -> bool {
         is_token(&self.id) && self.session_token.as_deref().is_none_or(is_token)
     }
 }
 
 /// Whether the text is printable ASCII without spaces.
-pub(crate) fn is_token(text: &str) -> bool {
+pub fn is_token(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
@@ -110,7 +112,7 @@ fn sign(canonical: &str, time: &str, scope: &str, key: &AccessKey) -> String {
 }
 
 /// Formats a time for `DATE_HEADER`.
-pub(crate) fn timestamp(unix_ms: i64) -> String {
+pub fn timestamp(unix_ms: i64) -> String {
     format_utc(unix_ms, "%Y%m%dT%H%M%SZ")
 }
 
@@ -129,7 +131,8 @@ pub fn sha256_hex(bytes: &[u8]) -> String {
     hex(digest::digest(&digest::SHA256, bytes).as_ref())
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
+/// The bytes in lower-case hexadecimal.
+pub fn hex(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() * 2);
     for byte in bytes {
         let _ = write!(text, "{byte:02x}");

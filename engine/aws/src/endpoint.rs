@@ -5,7 +5,7 @@ use http::Url;
 
 /// Parses the value of `setting`, which needs a scheme and must not have credentials. The error
 /// does not repeat the value, which may hold a password.
-pub(crate) fn parse(setting: &str, text: &str) -> Result<Url, String> {
+pub fn parse(setting: &str, text: &str) -> Result<Url, String> {
     match Url::parse(text) {
         Ok((url, None)) if is_token(text) && text.contains("://") => Ok(url),
         _ => Err(format!(
@@ -16,7 +16,7 @@ pub(crate) fn parse(setting: &str, text: &str) -> Result<Url, String> {
 }
 
 /// The default endpoint of an AWS service.
-pub(crate) fn of_aws(service: &str, region: &str) -> Url {
+pub fn of_aws(service: &str, region: &str) -> Url {
     let suffix = if region.starts_with("cn-") { ".cn" } else { "" };
     Url::https(format!("{service}.{region}.amazonaws.com{suffix}"))
 }

@@ -1,0 +1,8 @@
+//! The credentials and the signatures of AWS, which the object store and the clients of Amazon MSK share.
+//!
+//! In: the `AWS_*` variables, profiles, and the parts of a request. Out: access keys and signatures.
+//! Never: a secret in an error message.
+#![forbid(unsafe_code)]
+
+pub mod endpoint;
+pub mod signing;
