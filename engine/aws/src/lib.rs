@@ -4,5 +4,12 @@
 //! Never: a secret in an error message.
 #![forbid(unsafe_code)]
 
+mod default_chain;
 pub mod endpoint;
+mod host;
+mod role;
 pub mod signing;
+pub mod source;
+
+pub use default_chain::find_access_key;
+pub use host::{IssueError, Issued};

@@ -5,11 +5,11 @@ use crate::client_file::Properties;
 use crate::sasl::Credentials;
 use crate::token_cache::{Issued, TokenCache};
 use auth::jaas::Login;
+use aws::find_access_key;
 use aws::signing::{AccessKey, presign, query_of};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use http::proxy::Proxies;
-use object_store::find_access_key;
 use runtime::clock;
 use serde_json::json;
 use std::time::Duration;
@@ -84,7 +84,7 @@ async fn issue(
     region: String,
     proxies: Proxies,
 ) -> Result<Issued<AccessKey>, String> {
-    let (key, expires_ms) =
+    let aws::Issued { key, expires_ms } =
         find_access_key(profile.as_deref(), &region, &variable, &proxies).await?;
     let lifetime_ms = expires_ms.map_or(0, |ms| ms - clock::unix_ms()).max(KEY_LIFETIME_MIN_MS);
     Ok(Issued { token: key, lifetime: Duration::from_millis(lifetime_ms.unsigned_abs()) })

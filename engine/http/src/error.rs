@@ -61,7 +61,9 @@ impl From<RequestFailure> for String {
 }
 
 impl Error {
-    pub(crate) fn is_untrusted(&self) -> bool {
+    /// Whether the server's certificate is not trusted.
+    #[must_use]
+    pub fn is_untrusted(&self) -> bool {
         matches!(self, Self::Connect(_, ConnectError::Handshake(error)) if transport::is_untrusted(error))
     }
 }

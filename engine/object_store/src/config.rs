@@ -1,8 +1,9 @@
 //! Parses the `weir.remote.storage.*` settings.
 
-use crate::credential_source::{CREDENTIALS, KEY_SETTINGS, Lookup, Source, endpoint_from};
+use crate::credential_source::{self, CREDENTIALS, KEY_SETTINGS, uses_tls};
 use crate::object::is_valid_key;
 use aws::endpoint;
+use aws::source::{Lookup, Source, endpoint_from};
 use http::Url;
 use http::proxy::Proxies;
 use percent_encoding::percent_decode_str;
@@ -37,7 +38,7 @@ pub(crate) struct S3Config {
     pub(crate) endpoint: Url,
     pub(crate) is_path_style: bool,
     pub(crate) region: String,
-    pub(crate) credentials: Source,
+    pub(crate) credentials: Option<Source>,
     /// Trusts the CA file. Without one, the truststore of the system applies.
     pub(crate) tls: Option<ServiceTls>,
     /// The headers with which every PUT asks for server-side encryption.
@@ -163,8 +164,8 @@ fn s3_config(
         }
         endpoint.host = format!("{bucket}.{}", endpoint.host);
     }
-    let credentials = Source::choose(get, env, &region)?;
-    if get(CA_FILE).is_some() && !endpoint.is_tls && !credentials.uses_tls() {
+    let credentials = credential_source::choose(get, env, &region)?;
+    if get(CA_FILE).is_some() && !endpoint.is_tls && !uses_tls(credentials.as_ref()) {
         return Err(format!(
             "{CA_FILE} applies only to an https:// endpoint; remove it, or change {ENDPOINT}"
         ));

@@ -3,32 +3,25 @@
 //! Each thread fetches its own key, so that requests take no lock. After half of a key's lifetime,
 //! the next request starts a renewal in the background and proceeds with the old key.
 
-use crate::credential_source::{CREDENTIALS, KEY_SETTINGS, Role, Source};
+use crate::credential_source::{CREDENTIALS, KEY_SETTINGS};
 use crate::error::{ErrorKind, Failure};
-use crate::rejection::as_name;
 use crate::store::Store;
-use crate::xml::Document;
-use aws::signing::{AccessKey, is_token, query_of};
-use http::Url;
-use http::client::{Client, Request};
+use aws::signing::AccessKey;
+use aws::source::{Role, Source};
+use aws::{IssueError, Issued};
 use http::proxy::Proxies;
-use model::calendar::parse_iso8601;
-use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
-use runtime::{fs, spawn};
+use runtime::spawn;
 use std::cell::{Cell, RefCell};
-use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 use transport::ServiceTls;
 
-const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 /// The shortest time between two requests to a credential service.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The time between failed renewals while the old key is still valid.
 const RENEWAL_BACKOFF: Duration = Duration::from_secs(10);
-const INSTANCE_ROLES: &str = "/latest/meta-data/iam/security-credentials/";
 
 pub(crate) enum Credentials {
     Missing,
@@ -37,8 +30,9 @@ pub(crate) enum Credentials {
 }
 
 pub(crate) struct Renewal {
-    client: Client,
     role: Role,
+    tls: Result<ServiceTls, String>,
+    proxies: Proxies,
     /// The key, and the Unix time in milliseconds at which it expires.
     current: RefCell<Option<(Rc<AccessKey>, i64)>>,
     /// The reason why the last renewal failed.
@@ -50,13 +44,11 @@ pub(crate) struct Renewal {
 }
 
 impl Credentials {
-    pub(crate) fn new(source: &Source, store: &Store, proxies: &Proxies) -> Self {
+    pub(crate) fn new(source: Option<&Source>, store: &Store, proxies: &Proxies) -> Self {
         match source {
-            Source::Missing => Self::Missing,
-            Source::Fixed(key) => Self::Fixed(Rc::new(key.clone())),
-            Source::Role(endpoint, role) => {
-                Self::Renewed(Rc::new(Renewal::new(endpoint, role, store.tls.clone(), proxies)))
-            }
+            None => Self::Missing,
+            Some(Source::Fixed(key)) => Self::Fixed(Rc::new(key.clone())),
+            Some(Source::Role(role)) => Self::Renewed(Rc::new(Renewal::new(role, store, proxies))),
         }
     }
 
@@ -88,18 +80,11 @@ impl Credentials {
 }
 
 impl Renewal {
-    pub(crate) fn new(
-        endpoint: &Url,
-        role: &Role,
-        tls: Result<ServiceTls, String>,
-        proxies: &Proxies,
-    ) -> Self {
-        // The agents of a container and of an instance issue credentials to any caller.
-        let is_remote = matches!(role, Role::WebIdentity { .. });
-        let proxies = if is_remote { proxies } else { &Proxies::default() };
+    fn new(role: &Role, store: &Store, proxies: &Proxies) -> Self {
         Self {
-            client: Client::new(endpoint.clone(), tls).through(proxies),
             role: role.clone(),
+            tls: store.tls.clone(),
+            proxies: proxies.clone(),
             current: RefCell::default(),
             failure: RefCell::default(),
             ended_at: Cell::default(),
@@ -142,14 +127,16 @@ impl Renewal {
         }
         let this = Rc::clone(self);
         spawn(async move {
-            let (failure, wait) = match this.fetch().await {
-                Ok((key, expires_ms)) => {
+            let issued = this.role.issue(this.tls.clone(), &this.proxies).await;
+            let (failure, wait) = match issued.map_err(Failure::from) {
+                Ok(Issued { key, expires_ms }) => {
+                    let expires_ms = expires_ms.expect("the key of a role expires");
                     *this.current.borrow_mut() = Some((Rc::new(key), expires_ms));
                     let half_ms = u64::try_from((expires_ms - clock::unix_ms()) / 2).unwrap_or(0);
                     (None, Duration::from_millis(half_ms).max(RENEWAL_INTERVAL_MIN))
                 }
                 Err(Failure { kind, reason, .. }) => {
-                    let endpoint = &this.client.endpoint;
+                    let endpoint = &this.role.endpoint;
                     let reason = format!("cannot get credentials from {endpoint}: {reason}");
                     (Some((kind, reason)), RENEWAL_BACKOFF)
                 }
@@ -161,114 +148,14 @@ impl Renewal {
             this.ended.notify();
         });
     }
+}
 
-    pub(crate) async fn fetch(&self) -> Result<(AccessKey, i64), Failure> {
-        let target = &self.client.endpoint.target();
-        let issued = match &self.role {
-            Role::WebIdentity { token_file, arn, session_name } => {
-                let form = query_of(&[
-                    ("Action", "AssumeRoleWithWebIdentity"),
-                    ("Version", "2011-06-15"),
-                    ("RoleArn", arn.as_str()),
-                    ("RoleSessionName", session_name.as_str()),
-                    ("WebIdentityToken", read_token(token_file).await?.as_str()),
-                ]);
-                let headers = [("content-type", "application/x-www-form-urlencoded".to_owned())];
-                from_xml(&self.call("POST", target, &headers, &form).await?)
-            }
-            Role::Container { token, token_file } => {
-                let token = match token_file {
-                    Some(path) => Some(read_token(path).await?),
-                    None => token.clone(),
-                };
-                if token.as_ref().is_some_and(|token| token.contains(char::is_control)) {
-                    let reason = "the authorization token has a control character; correct it";
-                    return Err(Failure::lasting(ErrorKind::Denied, reason));
-                }
-                let headers = Vec::from_iter(token.map(|token| ("authorization", token)));
-                from_json(&self.call("GET", target, &headers, "").await?)
-            }
-            Role::Instance => {
-                let headers = [("x-aws-ec2-metadata-token-ttl-seconds", "300".to_owned())];
-                let token =
-                    first_line(&self.call("PUT", "/latest/api/token", &headers, "").await?)?;
-                let headers = [("x-aws-ec2-metadata-token", token)];
-                let name = first_line(&self.call("GET", INSTANCE_ROLES, &headers, "").await?)?;
-                from_json(
-                    &self.call("GET", &format!("{INSTANCE_ROLES}{name}"), &headers, "").await?,
-                )
-            }
-        };
-        issued.filter(|(key, _)| key.is_well_formed()).ok_or_else(malformed)
-    }
-
-    async fn call(
-        &self,
-        method: &str,
-        target: &str,
-        headers: &[(&str, String)],
-        body: &str,
-    ) -> Result<String, Failure> {
-        let body = [SharedBytes::copy_of(body.as_bytes())];
-        let headers = [headers, &[("connection", "close".to_owned())]].concat();
-        let request = Request { method, target, headers: &headers, body: &body, may_reuse: false };
-        let mut response = self.client.send(&request).await?;
-        response.head.keeps_alive = false;
-        let body = response.body(RESPONSE_BYTES_MAX).await?;
-        let status = response.head.status;
-        if status == 200 {
-            return String::from_utf8(body).map_err(|_| malformed());
+impl From<IssueError> for Failure {
+    fn from(error: IssueError) -> Self {
+        match error {
+            IssueError::Http(error) => error.into(),
+            IssueError::Unavailable(reason) => Self::transient(reason),
+            IssueError::Denied(reason) => Self::lasting(ErrorKind::Denied, reason),
         }
-        let document = Document::parse(&body);
-        let code = document.as_ref().and_then(|document| as_name(document.named("Code")?));
-        let reason = format!("the service responded with {status} {}", code.unwrap_or_default());
-        let reason = reason.trim_end();
-        if status >= 500 || status == 429 {
-            return Err(Failure::transient(reason));
-        }
-        let remedy = match self.role {
-            Role::WebIdentity { .. } => "check AWS_ROLE_ARN and the trust policy of that role",
-            Role::Container { .. } => "check that the task or the pod has a role",
-            Role::Instance => "check that the instance has an instance profile",
-        };
-        Err(Failure::lasting(ErrorKind::Denied, format!("{reason}; {remedy}")))
     }
-}
-
-fn malformed() -> Failure {
-    Failure::transient("the response holds no valid credentials")
-}
-
-/// The file is read for every renewal, because the platform rotates it.
-async fn read_token(path: &Path) -> Result<String, Failure> {
-    let bytes = fs::read(path).await.map_err(|error| {
-        let reason =
-            format!("the token file cannot be read: {error}; check its path and permissions");
-        Failure::lasting(ErrorKind::Denied, reason)
-    })?;
-    Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
-}
-
-fn first_line(text: &str) -> Result<String, Failure> {
-    text.lines().next().filter(|line| is_token(line)).map(str::to_owned).ok_or_else(malformed)
-}
-
-fn from_xml(text: &str) -> Option<(AccessKey, i64)> {
-    let document = Document::parse(text.as_bytes())?;
-    from_fields("SessionToken", |name| document.named(name))
-}
-
-fn from_json(text: &str) -> Option<(AccessKey, i64)> {
-    let document: serde_json::Value = serde_json::from_str(text).ok()?;
-    from_fields("Token", |name| document.get(name)?.as_str())
-}
-
-fn from_fields<'a>(
-    token: &str,
-    field: impl Fn(&str) -> Option<&'a str>,
-) -> Option<(AccessKey, i64)> {
-    let owned = |name: &str| Some(field(name)?.trim().to_owned());
-    let (id, secret) = (owned("AccessKeyId")?, owned("SecretAccessKey")?);
-    let key = AccessKey { id, secret, session_token: owned(token) };
-    Some((key, parse_iso8601(field("Expiration")?.trim())?))
 }

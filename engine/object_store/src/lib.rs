@@ -1,5 +1,4 @@
-//! An object store client for S3 and for directories. Its signer and its credential sources also
-//! serve the clients of Amazon MSK.
+//! An object store client for S3 and for directories.
 //!
 //! In: keys, bytes and the `weir.remote.storage.*` settings. Out: objects, versions and errors
 //! without secrets. Never: the meaning of an object.
@@ -14,7 +13,6 @@ mod config;
 mod counters;
 mod credential_source;
 mod credentials;
-mod default_chain;
 mod directory;
 mod error;
 mod handle;
@@ -31,7 +29,6 @@ mod xml;
 pub use checksum::crc32c_of_pieces;
 pub use config::StoreConfig;
 pub use counters::OperationCounts;
-pub use default_chain::find_access_key;
 pub use error::{ErrorKind, StoreError};
 pub use handle::Bucket;
 pub use object::{Listed, Version};

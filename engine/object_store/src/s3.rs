@@ -62,7 +62,7 @@ impl S3 {
         Self {
             client: Client::new(config.endpoint.clone(), store.tls.clone())
                 .through(&config.proxies),
-            credentials: Credentials::new(&config.credentials, &store, &config.proxies),
+            credentials: Credentials::new(config.credentials.as_ref(), &store, &config.proxies),
             reads: Budget::new(CONNECTIONS_MAX / 2),
             uploads: Budget::new(CONNECTIONS_MAX / 4),
             others: Budget::new(CONNECTIONS_MAX / 4),

@@ -2,6 +2,7 @@
 
 use crate::config::{Location, StoreConfig};
 use crate::counters::{Counters, OperationCounts};
+use crate::credential_source::uses_tls;
 use runtime::spare_chunks::SpareChunks;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -28,7 +29,7 @@ impl Store {
     #[must_use]
     pub fn new(config: StoreConfig) -> Arc<Self> {
         let tls = match &config.0 {
-            Location::S3(s3) if s3.endpoint.is_tls || s3.credentials.uses_tls() => {
+            Location::S3(s3) if s3.endpoint.is_tls || uses_tls(s3.credentials.as_ref()) => {
                 s3.tls.clone().map_or_else(system_tls, Ok)
             }
             _ => Err("the store is not configured for TLS".to_owned()),
@@ -57,7 +58,7 @@ impl Store {
     }
 }
 
-pub(crate) fn system_tls() -> Result<ServiceTls, String> {
+fn system_tls() -> Result<ServiceTls, String> {
     ServiceTls::trusting(None).map_err(|_| {
         "the system has no CA certificates; install them, or set weir.remote.storage.ca.file"
             .to_owned()

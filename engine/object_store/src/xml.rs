@@ -22,7 +22,7 @@ impl Document {
                     if !path.is_empty() {
                         path.push('/');
                     }
-                    path.push_str(std::str::from_utf8(start.local_name().into_inner()).ok()?);
+                    path.push_str(start.local_name().into_inner());
                     text.clear();
                     if path.len() > PATH_BYTES_MAX {
                         return None;
@@ -33,11 +33,11 @@ impl Document {
                     let Some(parent) = path.rfind('/') else { return Some(Self(elements)) };
                     path.truncate(parent);
                 }
-                Event::Text(part) => text.push_str(&part.decode().ok()?),
-                Event::CData(part) => text.push_str(&part.decode().ok()?),
+                Event::Text(part) => text.push_str(&part),
+                Event::CData(part) => text.push_str(&part),
                 Event::GeneralRef(entity) => match entity.resolve_char_ref().ok()? {
                     Some(character) => text.push(character),
-                    None => text.push_str(resolve_predefined_entity(&entity.decode().ok()?)?),
+                    None => text.push_str(resolve_predefined_entity(&entity)?),
                 },
                 Event::Eof => return None,
                 _ => {}

@@ -36,17 +36,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("engine/controller", &["model", "metadata", "wire", "auth"]),
     (
         "engine/client",
-        &[
-            "model",
-            "runtime",
-            "wire",
-            "auth",
-            "transport",
-            "http",
-            "properties",
-            "aws",
-            "object_store",
-        ],
+        &["model", "runtime", "wire", "auth", "transport", "http", "properties", "aws"],
     ),
     ("engine/object_store", &["aws", "model", "runtime", "transport", "http"]),
     (

@@ -1,10 +1,10 @@
 //! The credentials of roles, from scripted services in the simulator.
 
 use super::support::{FAKE, SCRIPTED, assert_fails, bucket_of, response, script, simulate};
-use crate::default_chain::find_access_key;
 use crate::error::ErrorKind;
 use crate::handle::Bucket;
 use aws::signing::timestamp;
+use aws::{Issued, find_access_key};
 use fake_store::{ACCESS_KEY_ID, Fault, SECRET_ACCESS_KEY};
 use http::proxy::Proxies;
 use runtime::{all, clock, fs, timer};
@@ -24,12 +24,22 @@ fn in_an_hour() -> String {
 
 fn as_json() -> String {
     let keys = serde_json::json!({
+        "Code": "Success",
         "AccessKeyId": ACCESS_KEY_ID,
         "SecretAccessKey": SECRET_ACCESS_KEY,
         "Token": "hidden",
         "Expiration": in_an_hour(),
     });
     response(200, &keys.to_string())
+}
+
+fn as_xml(action: &str, expiration: &str) -> String {
+    let fields = format!(
+        "<AccessKeyId>{ACCESS_KEY_ID}</AccessKeyId><SecretAccessKey>{SECRET_ACCESS_KEY}</SecretAccessKey>\
+         <SessionToken>hidden</SessionToken><Expiration>{expiration}</Expiration>"
+    );
+    let result = format!("<{action}Result><Credentials>{fields}</Credentials></{action}Result>");
+    response(200, &format!("<{action}Response>{result}</{action}Response>"))
 }
 
 async fn minutes(count: u64) {
@@ -83,22 +93,12 @@ fn a_web_identity_token_is_read_again_for_each_renewal() {
         script(|request| {
             let form = String::from_utf8_lossy(&request.body);
             assert!(form.starts_with("Action=AssumeRoleWithWebIdentity&RoleArn=arn%3Arole%2Fx&"));
-            if !form.ends_with("&WebIdentityToken=good") {
+            if !form.contains("&WebIdentityToken=good&") {
                 let error =
                     "<Error><Code>InvalidIdentityToken</Code><Message>hidden</Message></Error>";
                 return response(400, &format!("<ErrorResponse>{error}</ErrorResponse>"));
             }
-            let fields = format!(
-                "<AccessKeyId>{ACCESS_KEY_ID}</AccessKeyId><SecretAccessKey>{SECRET_ACCESS_KEY}</SecretAccessKey>\
-                 <SessionToken>hidden</SessionToken><Expiration>{}</Expiration>",
-                in_an_hour()
-            );
-            response(
-                200,
-                &format!(
-                    "<Response><Result><Credentials>{fields}</Credentials></Result></Response>"
-                ),
-            )
+            as_xml("AssumeRoleWithWebIdentity", &in_an_hour())
         });
         let bucket = with_role(&format!(
             "AWS_WEB_IDENTITY_TOKEN_FILE=/run/token AWS_ROLE_ARN=arn:role/x AWS_ENDPOINT_URL_STS=http://{SCRIPTED}"
@@ -151,11 +151,22 @@ fn the_default_chain_uses_its_first_source_and_never_skips_an_unusable_one() {
     simulate(|_, _| async {
         script(|request| match request.path.as_str() {
             "/denied" => response(403, "hidden"),
+            "/" if request.method == "POST" => {
+                let signature = request.headers.get("authorization").unwrap_or_default();
+                assert!(signature.contains("Credential=B/"), "{signature}");
+                // reqsign compares this expiration with the real clock.
+                as_xml("AssumeRole", "2999-01-01T00:00:00Z")
+            }
             _ => as_json(),
         });
         let keys = "\u{feff}[default]\r\naws_access_key_id = DEFAULT # old\r\naws_secret_access_key=hidden\n\
                     [b]\nAWS_ACCESS_KEY_ID=B\naws_secret_access_key=hidden\n#role_arn=x";
-        let config = "[profile sso]\nsso_session=hidden\n[profile bare]\nregion=eu-west-1";
+        let config = "[profile sso]\nsso_session=none\n[profile bare]\nregion=eu-west-1\n\
+                      [profile program]\ncredential_process=hidden\n\
+                      [profile role]\nrole_arn=arn:aws:iam::123456789012:role/x\nsource_profile=b";
+        let wide: Vec<u8> = keys.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        fs::replace(Path::new("/wide"), &wide).await.unwrap();
+        fs::replace(Path::new("/latin"), b"# \xe9").await.unwrap();
         fs::create_dir_all(Path::new("/home/.aws")).unwrap();
         fs::replace(Path::new("/home/.aws/credentials"), keys.as_bytes()).await.unwrap();
         fs::replace(Path::new("/home/.aws/config"), config.as_bytes()).await.unwrap();
@@ -167,7 +178,19 @@ fn the_default_chain_uses_its_first_source_and_never_skips_an_unusable_one() {
             (Some("bare"), both, Err("has no access key")),
             (None, &format!("HOME=/home {role}"), Ok("DEFAULT")),
             (None, "HOME=/home AWS_PROFILE=b", Ok("B")),
-            (None, "HOME=/home AWS_PROFILE=sso", Err("uses sso_session")),
+            (None, "HOME=/home AWS_PROFILE=sso", Err("is unusable")),
+            (None, "HOME=/home AWS_PROFILE=program", Err("uses credential_process")),
+            (
+                Some("role"),
+                &format!("{both} AWS_ENDPOINT_URL_STS=http://{SCRIPTED}"),
+                Ok(ACCESS_KEY_ID),
+            ),
+            (None, "AWS_SHARED_CREDENTIALS_FILE=/wide", Ok("DEFAULT")),
+            (
+                None,
+                &format!("AWS_SHARED_CREDENTIALS_FILE=/latin {role}"),
+                Err("cannot read /latin"),
+            ),
             (None, "HOME=/home AWS_PROFILE=typo", Err("does not exist")),
             (None, &format!("HOME=/home AWS_PROFILE=bare {role}"), Ok(ACCESS_KEY_ID)),
             (None, &role, Ok(ACCESS_KEY_ID)),
@@ -181,7 +204,7 @@ fn the_default_chain_uses_its_first_source_and_never_skips_an_unusable_one() {
                     .map(str::to_owned)
             };
             match find_access_key(profile, "eu-west-1", &env, &Proxies::default()).await {
-                Ok((key, expires_ms)) => {
+                Ok(Issued { key, expires_ms }) => {
                     assert_eq!(Ok(key.id.as_str()), expected, "{variables}");
                     assert_eq!(expires_ms.is_some(), key.id == ACCESS_KEY_ID);
                 }

@@ -1,0 +1,220 @@
+//! Gives reqsign the files, the network and the hashes of this process.
+//!
+//! All I/O goes through `runtime`, so it also works in the simulator. reqsign demands `Send`, but its
+//! futures run on the thread that created the `Host`.
+
+use crate::signing::AccessKey;
+use aws_lc_rs::{digest, hmac};
+use bytes::Bytes;
+use http::Url;
+use http::client::{Client, Request};
+use http::proxy::Proxies;
+use properties::text_file;
+use reqsign_aws_core::Credential;
+use reqsign_core::crypto::CryptoProvider;
+use reqsign_core::{Context, Error, ErrorKind, FileRead, HttpSend, ProvideCredential};
+use runtime::buffer::SharedBytes;
+use send_wrapper::SendWrapper;
+use std::cell::Cell;
+use std::io::ErrorKind::{NotADirectory, NotFound};
+use std::path::Path;
+use std::rc::Rc;
+use std::{fmt, future};
+use transport::ServiceTls;
+
+const RESPONSE_BYTES_MAX: usize = 64 * 1024;
+
+/// An access key, and the Unix time in milliseconds at which the key of a role expires.
+pub struct Issued {
+    /// The key.
+    pub key: AccessKey,
+    /// It is `None` for a key that does not expire.
+    pub expires_ms: Option<i64>,
+}
+
+/// The reason why a source gave no key. It holds no secret.
+#[derive(Debug)]
+pub enum IssueError {
+    /// The service was not reached.
+    Http(http::Error),
+    /// The service failed, and another attempt may succeed.
+    Unavailable(String),
+    /// The operator must correct a setting or a permission.
+    Denied(String),
+}
+
+impl fmt::Display for IssueError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Http(error) if error.is_untrusted() => {
+                write!(out, "{error}; set SSL_CERT_FILE to a PEM file with the issuing CA")
+            }
+            Self::Http(error) => error.fmt(out),
+            Self::Unavailable(reason) | Self::Denied(reason) => out.write_str(reason),
+        }
+    }
+}
+
+/// How the credential services are reached.
+pub(crate) struct Route {
+    pub(crate) tls: Result<ServiceTls, String>,
+    pub(crate) proxies: Proxies,
+    /// The server that gets the requests for STS in place of Amazon's.
+    pub(crate) sts: Option<Url>,
+    /// The advice for a service that refuses the request.
+    pub(crate) remedy: &'static str,
+}
+
+/// The I/O of one attempt to get a key.
+///
+/// It keeps its own failure, because reqsign quotes responses in its errors, and passes over a
+/// profile that it cannot read. The next source would have another identity.
+#[derive(Clone)]
+pub(crate) struct Host(SendWrapper<Rc<(Route, Cell<Option<IssueError>>)>>);
+
+impl Host {
+    pub(crate) fn new(route: Route) -> Self {
+        Self(SendWrapper::new(Rc::new((route, Cell::new(None)))))
+    }
+
+    /// A context without environment variables.
+    pub(crate) fn context(&self) -> Context {
+        let context = Context::new().with_file_read(self.clone()).with_http_send(self.clone());
+        context.with_crypto(Hashes)
+    }
+
+    /// The result of a call of reqsign, unless this host has failed during it.
+    pub(crate) fn outcome<T>(&self, result: Result<T, Error>) -> Result<T, IssueError> {
+        self.0.1.take().map_or(Ok(()), Err)?;
+        result.map_err(|error| match error.kind() {
+            ErrorKind::Unexpected | ErrorKind::RateLimited => {
+                IssueError::Unavailable(error.to_string())
+            }
+            _ => IssueError::Denied(error.to_string()),
+        })
+    }
+
+    pub(crate) async fn issue(
+        &self,
+        provider: impl ProvideCredential<Credential = Credential>,
+        context: &Context,
+    ) -> Result<Issued, IssueError> {
+        let malformed =
+            || IssueError::Unavailable("the response holds no valid credentials".into());
+        let found = self.outcome(Box::pin(provider.provide_credential(context)).await)?;
+        let Credential { access_key_id: id, secret_access_key: secret, session_token, expires_in } =
+            found.ok_or_else(malformed)?;
+        let key = Some(AccessKey { id, secret, session_token }).filter(AccessKey::is_well_formed);
+        let expires_ms = expires_in.map(|at| at.as_second() * 1000);
+        Ok(Issued { key: key.ok_or_else(malformed)?, expires_ms })
+    }
+
+    fn fail(&self, failure: IssueError) -> Error {
+        self.0.1.set(Some(failure));
+        Error::unexpected("the host has failed")
+    }
+
+    async fn exchange(&self, request: http_types::Request<Bytes>) -> Result<Vec<u8>, IssueError> {
+        let Route { tls, proxies, sts, remedy } = &self.0.0;
+        let (url, _) = Url::parse(&request.uri().to_string()).map_err(IssueError::Denied)?;
+        let server = sts.as_ref().filter(|_| url.host.starts_with("sts.")).unwrap_or(&url);
+        let client = Client::new(server.clone(), tls.clone()).through(proxies);
+        let headers = request.headers().iter().filter(|(name, _)| *name != "content-length");
+        let headers =
+            headers.filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
+        let headers = headers.chain([("connection", "close")]);
+        let headers: Vec<_> = headers.map(|(name, value)| (name, value.to_owned())).collect();
+        let (method, body) = (request.method().as_str(), [SharedBytes::copy_of(request.body())]);
+        let sent = Request {
+            method,
+            target: &url.target(),
+            headers: &headers,
+            body: &body,
+            may_reuse: false,
+        };
+        let mut response = client.send(&sent).await.map_err(IssueError::Http)?;
+        response.head.keeps_alive = false;
+        let body = response.body(RESPONSE_BYTES_MAX).await.map_err(IssueError::Http)?;
+        let status = response.head.status;
+        let reason = || format!("the service responded with {status}{}", error_code(&body));
+        match status {
+            200 => Ok(body.trim_ascii().to_vec()),
+            429 | 500.. => Err(IssueError::Unavailable(reason())),
+            _ => Err(IssueError::Denied(format!("{}; {remedy}", reason()))),
+        }
+    }
+}
+
+/// A space and the code of an XML error, or nothing. The rest of the error may repeat a secret.
+fn error_code(body: &[u8]) -> String {
+    let text = String::from_utf8_lossy(body);
+    let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>"));
+    let is_name =
+        |code: &&str| code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    code.map(|(code, _)| code).filter(is_name).map(|code| format!(" {code}")).unwrap_or_default()
+}
+
+/// Makes a future `Send`. It panics if another thread polls it.
+fn on_this_thread<T>(future: impl Future<Output = T>) -> impl Future<Output = T> + Send {
+    let mut future = SendWrapper::new(Box::pin(future));
+    future::poll_fn(move |context| future.as_mut().poll(context))
+}
+
+impl HttpSend for Host {
+    fn http_send(
+        &self,
+        request: http_types::Request<Bytes>,
+    ) -> impl Future<Output = Result<http_types::Response<Bytes>, Error>> + Send {
+        on_this_thread(async move {
+            let body = self.exchange(request).await.map_err(|failure| self.fail(failure))?;
+            Ok(http_types::Response::new(body.into()))
+        })
+    }
+}
+
+impl FileRead for Host {
+    fn file_read(&self, path: &str) -> impl Future<Output = Result<Vec<u8>, Error>> + Send {
+        on_this_thread(async move {
+            let text = match runtime::fs::read(Path::new(path)).await {
+                Err(error) if matches!(error.kind(), NotFound | NotADirectory) => {
+                    return Err(Error::config_invalid("the file does not exist"));
+                }
+                Err(error) => Err(error.to_string()),
+                Ok(bytes) => text_file::decode(&bytes),
+            };
+            let failure = |why| self.fail(IssueError::Denied(format!("cannot read {path}: {why}")));
+            text.map(String::into_bytes).map_err(failure)
+        })
+    }
+}
+
+impl fmt::Debug for Host {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Host")
+    }
+}
+
+#[derive(Debug)]
+struct Hashes;
+
+fn array<const N: usize>(hash: impl AsRef<[u8]>) -> Result<[u8; N], Error> {
+    Ok(hash.as_ref().try_into().expect("the algorithm has this length"))
+}
+
+impl CryptoProvider for Hashes {
+    fn sha1(&self, input: &[u8]) -> Result<[u8; 20], Error> {
+        array(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, input))
+    }
+
+    fn sha256(&self, input: &[u8]) -> Result<[u8; 32], Error> {
+        array(digest::digest(&digest::SHA256, input))
+    }
+
+    fn hmac_sha1(&self, key: &[u8], input: &[u8]) -> Result<[u8; 20], Error> {
+        array(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, key), input))
+    }
+
+    fn hmac_sha256(&self, key: &[u8], input: &[u8]) -> Result<[u8; 32], Error> {
+        array(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), input))
+    }
+}
