@@ -42,9 +42,8 @@ impl std::str::FromStr for Secret {
     type Err = String;
 
     fn from_str(path: &str) -> Result<Self, String> {
-        let text = std::fs::read(path).map_err(|error| format!("{path}: {error}"))?;
-        // A secret of random bytes may start like a byte order mark without being text.
-        let text = properties::text_file::unmarked(&text).unwrap_or(text.as_slice().into());
+        let text =
+            properties::text_file::read_bytes(path).map_err(|why| format!("{path}: {why}"))?;
         let secret = text.trim_ascii();
         if secret.len() < SECRET_BYTES_MIN {
             return Err(format!(

@@ -68,7 +68,7 @@ impl Login {
 /// # Errors
 /// The message names the line and what was expected there.
 pub fn read_file(text: &str) -> Result<BTreeMap<String, Vec<Login>>, String> {
-    let mut parser = Parser { rest: text.trim_start_matches('\u{feff}') };
+    let mut parser = Parser { rest: text };
     parser.sections().map_err(|expected| {
         let line = 1 + text[..text.len() - parser.rest.len()].matches('\n').count();
         format!("line {line}: expected {expected}")

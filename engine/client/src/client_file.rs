@@ -2,7 +2,7 @@
 
 use auth::jaas::Login;
 use http::proxy::{NO_PROXY, PROXY};
-use properties::{Entry, JAAS_FILE, is_setting_name, resolve_placeholders, trim};
+use properties::{Entry, JAAS_FILE, is_setting_name, resolve_placeholders, text_file, trim};
 use std::collections::BTreeMap;
 
 pub(crate) type Properties = BTreeMap<String, String>;
@@ -55,8 +55,7 @@ fn without_registry_prefix(name: &str) -> &str {
 /// # Errors
 /// The file is malformed.
 pub fn parse_client_file(bytes: &[u8]) -> Result<Vec<Entry>, String> {
-    let unmarked = properties::text_file::unmarked(bytes)?;
-    let text = String::from_utf8_lossy(&unmarked);
+    let text = text_file::decode_lossy(bytes);
     let lines = text.lines().map(trim).zip(1..);
     let literal: Option<Vec<Entry>> = lines
         .filter(|(text, _)| !text.is_empty() && !text.starts_with('#'))
@@ -69,7 +68,9 @@ pub fn parse_client_file(bytes: &[u8]) -> Result<Vec<Entry>, String> {
         entries.iter().any(|entry| lists(LIBRDKAFKA, &entry.name))
             && entries.iter().all(|entry| entry.name != "sasl.jaas.config")
     };
-    literal.filter(is_librdkafka).map_or_else(|| properties::parse(&properties::decode(bytes)), Ok)
+    literal
+        .filter(is_librdkafka)
+        .map_or_else(|| properties::parse(&text_file::decode_properties(bytes)?), Ok)
 }
 
 /// Reads and parses a client file. The error does not name it.

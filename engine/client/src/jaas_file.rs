@@ -19,8 +19,7 @@ pub fn jaas_section(
     let failed = |why: String| format!("{JAAS_FILE}={path}: {why}");
     let bytes = properties::read_file_or_pipe(path)
         .map_err(|error| failed(format!("{error}; check the path")))?;
-    let bytes = properties::text_file::unmarked(&bytes).map_err(failed)?;
-    let mut file = read_file(&String::from_utf8_lossy(&bytes)).map_err(failed)?;
+    let mut file = read_file(&properties::text_file::decode_lossy(&bytes)).map_err(failed)?;
     let mut entries = sections.iter().find_map(|name| file.remove(*name));
     for value in entries.iter_mut().flatten().flat_map(|entry| entry.options.values_mut()) {
         *value = expand(value).ok_or_else(|| {

@@ -6,15 +6,9 @@
 use crate::standalone::is_used;
 use crate::values::canonical;
 use properties::Entry;
+use properties::text_file::reread_as_windows_1252;
 
 const DIRECTORY_SETTINGS: [&str; 3] = ["log.dirs", "log.dir", "metadata.log.dir"];
-/// The characters of Windows-1252 for the bytes 0x80 to 0x9F. All others equal ISO-8859-1.
-const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
-
-fn as_windows_1252(text: &str) -> String {
-    let convert = |one: char| WINDOWS_1252.chars().nth((one as usize).checked_sub(0x80)?);
-    text.chars().map(|one| convert(one).unwrap_or(one)).collect()
-}
 
 /// Whether a value that was decoded as ISO-8859-1 is valid UTF-8 with characters outside ASCII.
 fn is_utf8(value: &str) -> bool {
@@ -39,7 +33,8 @@ pub(super) fn reconcile(entry: &mut Entry) -> Vec<String> {
         return warnings;
     }
     let resolve = |dir: &str| {
-        let (dir, converted) = (properties::trim(dir), as_windows_1252(properties::trim(dir)));
+        let (dir, converted) =
+            (properties::trim(dir), reread_as_windows_1252(properties::trim(dir)));
         let mut earlier = [converted.as_str(), converted.trim()].into_iter();
         let Some(earlier) = earlier.find(|earlier| *earlier != dir && is_used(earlier)) else {
             return dir.to_owned();

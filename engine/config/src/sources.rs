@@ -4,6 +4,7 @@
 
 use crate::file_encoding;
 use crate::values::{Entry, SYNONYMS, canonical};
+use properties::text_file;
 use std::path::Path;
 
 /// A `server.properties` without `listeners` listens on every interface, as in Kafka.
@@ -57,17 +58,23 @@ impl Sources {
     /// The file is malformed.
     pub fn add_file(&mut self, path: &str, bytes: &[u8]) -> Result<(), String> {
         self.file = Some(path.to_owned());
-        let unmarked =
-            properties::text_file::unmarked(bytes).map_err(|why| format!("{path}: {why}"))?;
-        let text = &*String::from_utf8_lossy(&unmarked);
+        let text = &*text_file::decode_lossy(bytes);
         let table = text.parse::<toml::Table>();
         let is_toml = match Path::new(path).extension().and_then(|extension| extension.to_str()) {
             Some("toml") => true,
-            Some("properties") => table.is_ok() && looks_like_toml(text),
+            // As properties, the quotes would become parts of the values, such as of `log.dirs`.
+            Some("properties") if table.is_ok() && looks_like_toml(text) => {
+                return Err(format!(
+                    "{path}: the file has the quotes or tables of TOML; remove them, or give it a \
+                     name that ends in .toml"
+                ));
+            }
+            Some("properties") => false,
             _ => table.is_ok() || looks_like_toml(text),
         };
         if !is_toml {
-            let entries = properties::parse(&properties::decode(bytes));
+            let entries =
+                text_file::decode_properties(bytes).and_then(|text| properties::parse(&text));
             self.implied_listeners = Some(self.entries.len());
             self.set("listeners", KAFKA_LISTENERS);
             for mut entry in entries.map_err(|why| format!("{path}: {why}"))? {
@@ -78,9 +85,7 @@ impl Sources {
             }
             return Ok(());
         }
-        if text.as_bytes() != &*unmarked {
-            return Err(format!("{path}: a TOML file must be UTF-8; convert it"));
-        }
+        text_file::decode_verbatim(bytes).map_err(|why| format!("{path}: {why}"))?;
         let table = table.map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             let line = 1 + before.filter(|byte| *byte == b'\n').count();

@@ -260,7 +260,7 @@ impl HttpRequest {
             status: head.status,
             location: head.headers.get("location").map(str::to_owned),
             retry_after: seconds.map(|seconds| Duration::from_secs(seconds.into())),
-            body: String::from_utf8_lossy(&body).trim_start_matches('\u{feff}').to_owned(),
+            body: properties::text_file::decode_lossy(&body).into_owned(),
         })
     }
 

@@ -1,6 +1,7 @@
 //! The Java system properties that a Kafka installation sets in `KAFKA_OPTS` and similar variables.
 
-use crate::parser::{decode, parse};
+use crate::parser::parse;
+use crate::text_file::{decode_lossy, decode_properties};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -91,9 +92,7 @@ impl JvmOptions {
             let expanded = match word.strip_prefix('@').or(word.strip_prefix("-XX:VMOptionsFile="))
             {
                 Some(path) => {
-                    let text =
-                        String::from_utf8_lossy(&crate::text_file::unmarked(&self.read(path)?)?)
-                            .into_owned();
+                    let text = decode_lossy(&self.read(path)?).into_owned();
                     let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
                     lines.flat_map(words).collect()
                 }
@@ -118,7 +117,8 @@ impl JvmOptions {
         if depth > INCLUDE_DEPTH_MAX {
             return Err(failed("the file includes itself; remove that include".to_owned()));
         }
-        let entries = parse(&decode(&self.read(&path.to_string_lossy())?));
+        let entries =
+            decode_properties(&self.read(&path.to_string_lossy())?).and_then(|text| parse(&text));
         for entry in entries.map_err(failed)? {
             match entry.name.as_str() {
                 "include" if entry.value.contains("${") => {

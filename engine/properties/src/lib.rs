@@ -12,7 +12,7 @@ mod secrets;
 pub mod text_file;
 
 pub use kafka_opts::{JAAS_FILE, JvmOptions, system_property};
-pub use parser::{Entry, decode, parse, trim};
+pub use parser::{Entry, parse, trim};
 pub use pipes::read_file_or_pipe;
 pub use providers::{Unresolved, resolve_placeholders};
 pub use secrets::{check_has_no_secret, hide, is_setting_name};

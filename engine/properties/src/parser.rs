@@ -16,20 +16,6 @@ pub struct Entry {
     pub line: usize,
 }
 
-/// Decodes a file as ISO-8859-1, as Kafka does, unless a byte order mark names its encoding.
-#[must_use]
-pub fn decode(bytes: &[u8]) -> String {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    match bytes {
-        [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8_lossy(rest).into_owned(),
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => bytes.iter().copied().map(char::from).collect(),
-    }
-}
-
 /// Trims a value as Kafka does. Unlike `str::trim`, this keeps a no-break space.
 #[must_use]
 pub fn trim(value: &str) -> &str {
@@ -108,7 +94,11 @@ mod tests {
     use runtime::random::{Random, for_fuzzing};
 
     fn pairs(bytes: &[u8]) -> Vec<(String, String)> {
-        parse(&decode(bytes)).unwrap().into_iter().map(|entry| (entry.name, entry.value)).collect()
+        parse(&crate::text_file::decode_properties(bytes).unwrap())
+            .unwrap()
+            .into_iter()
+            .map(|entry| (entry.name, entry.value))
+            .collect()
     }
 
     #[test]

@@ -1,65 +1,72 @@
-//! The one reader of the text files that users write, for both programs.
+//! The only place where the bytes of users' files become text, for both programs.
 //!
-//! Editors and spreadsheets add a byte order mark, end lines with CRLF, or save UTF-16. Each of
-//! these forms gives the same text as plain UTF-8, and any other encoding is an error.
+//! encoding_rs reads UTF-8, or the UTF-16 that a byte order mark announces, and removes the mark.
 
+use encoding_rs::{Encoding, UTF_8, WINDOWS_1252, mem};
 use std::borrow::Cow;
 use std::path::Path;
 
-/// Whether the bytes start with the byte order mark of UTF-16.
+/// Returns the text, and whether it has U+FFFD in place of malformed bytes.
+fn decode_with_replacement(bytes: &[u8]) -> (Cow<'_, str>, bool) {
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
+    (text, is_malformed)
+}
+
+/// Decodes text as Java's readers do, which replace malformed bytes.
 #[must_use]
-pub fn is_utf16(bytes: &[u8]) -> bool {
-    matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
-}
-
-/// Removes a byte order mark, and converts the UTF-16 that it announces to UTF-8. Bytes without a
-/// mark stay as they are.
-///
-/// # Errors
-/// The UTF-16 text is malformed.
-pub fn unmarked(bytes: &[u8]) -> Result<Cow<'_, [u8]>, String> {
-    let (rest, unit): (_, fn([u8; 2]) -> u16) = match bytes {
-        [0xff, 0xfe, 0, 0, ..] => return Err("the text is UTF-32; save it as UTF-8".to_owned()),
-        [0xff, 0xfe, rest @ ..] => (rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => (rest, u16::from_be_bytes),
-        _ => return Ok(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes).into()),
-    };
-    let ((units, odd), mut text) = (rest.as_chunks(), String::new());
-    let truncated = odd.first().map(|_| None);
-    for character in
-        char::decode_utf16(units.iter().copied().map(unit)).map(Result::ok).chain(truncated)
-    {
-        let line = || line_after(text.as_bytes());
-        text.push(character.ok_or_else(|| {
-            format!("line {} is not valid UTF-16; save the file as UTF-8", line())
-        })?);
-    }
-    Ok(text.into_bytes().into())
-}
-
-fn line_after(bytes: &[u8]) -> usize {
-    bytes.split(|byte| *byte == b'\n').count()
+pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
+    decode_with_replacement(bytes).0
 }
 
 /// Decodes text and keeps its line ends, for a value that is used verbatim.
 ///
 /// # Errors
-/// The bytes are neither UTF-8 nor UTF-16 with a byte order mark. The message quotes none of them.
+/// The bytes are malformed, or have a NUL. The message names the line, and quotes none of them.
 pub fn decode_verbatim(bytes: &[u8]) -> Result<String, String> {
-    let bytes = unmarked(bytes)?;
-    let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-    let valid = valid.split('\0').next().unwrap_or_default();
-    match bytes.get(valid.len()) {
-        None => Ok(valid.to_owned()),
-        Some(byte) => {
-            let guess =
-                if *byte == 0 { "UTF-16 without a byte order mark" } else { "Windows-1252" };
-            Err(format!(
-                "line {} is not UTF-8 text, and may be {guess}; save the file as UTF-8",
-                line_after(valid.as_bytes())
-            ))
-        }
-    }
+    let (text, is_malformed) = decode_with_replacement(bytes);
+    let is_invalid = |one| one == '\0' || is_malformed && one == char::REPLACEMENT_CHARACTER;
+    let Some(at) = text.find(is_invalid) else { return Ok(text.into_owned()) };
+    let line = text[..at].split('\n').count();
+    Err(format!("line {line} is not UTF-8 text; save the file as UTF-8"))
+}
+
+/// Whether the bytes start with the byte order mark of UTF-16.
+#[must_use]
+pub fn is_utf16(bytes: &[u8]) -> bool {
+    Encoding::for_bom(bytes).is_some_and(|(encoding, _)| encoding != UTF_8)
+}
+
+/// The text of an input that declares itself as text by a byte order mark.
+fn if_marked(bytes: &[u8]) -> Result<Option<String>, String> {
+    Encoding::for_bom(bytes).map(|_| decode_verbatim(bytes)).transpose()
+}
+
+/// For an input that may be binary: bytes without a byte order mark stay as they are, and all others
+/// become UTF-8 without one.
+///
+/// # Errors
+/// As `decode_verbatim`.
+pub fn unmarked(bytes: &[u8]) -> Result<Cow<'_, [u8]>, String> {
+    Ok(if_marked(bytes)?.map_or(bytes.into(), |text| text.into_bytes().into()))
+}
+
+/// Decodes a properties file as ISO-8859-1, as Kafka does. A file with a byte order mark has the
+/// encoding of that mark, which would otherwise become a part of the first name.
+///
+/// # Errors
+/// As `decode_verbatim`.
+pub fn decode_properties(bytes: &[u8]) -> Result<String, String> {
+    Ok(if_marked(bytes)?.unwrap_or_else(|| mem::decode_latin1(bytes).into_owned()))
+}
+
+/// What a reader of Windows-1252 finds in the bytes that gave this text as ISO-8859-1.
+#[must_use]
+pub fn reread_as_windows_1252(text: &str) -> String {
+    let reread = |one: char| match u8::try_from(one) {
+        Ok(byte) => WINDOWS_1252.decode_without_bom_handling(&[byte]).0.into_owned(),
+        Err(_) => one.to_string(),
+    };
+    text.chars().map(reread).collect()
 }
 
 /// Decodes text, with a line feed for each line end.
@@ -115,11 +122,15 @@ mod tests {
     #[test]
     fn other_encoding_is_an_error_that_names_the_line() {
         assert!(decode(b"a\nb\xe9\n").unwrap_err().starts_with("line 2 is not UTF-8"));
-        assert!(
-            decode(&utf16("ab", u16::to_le_bytes))
-                .unwrap_err()
-                .contains("without a byte order mark")
-        );
-        assert!(decode(b"\xff\xfea\0\n\0b").unwrap_err().starts_with("line 2 is not valid UTF-16"));
+        assert!(decode(&utf16("ab", u16::to_le_bytes)).unwrap_err().starts_with("line 1 is not"));
+        assert!(decode(b"\xff\xfea\0\n\0b").unwrap_err().starts_with("line 2 is not"));
+    }
+
+    #[test]
+    fn malformed_text_after_a_byte_order_mark_is_refused_by_every_strict_reader() {
+        for bytes in [&b"\xff\xfea\0=\0\0\xd8"[..], b"\xef\xbb\xbfa=\xe9"] {
+            assert!(decode_properties(bytes).is_err() && unmarked(bytes).is_err(), "{bytes:?}");
+        }
+        assert_eq!(*unmarked(b"\xe9\0").unwrap(), *b"\xe9\0");
     }
 }

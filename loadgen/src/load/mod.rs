@@ -114,9 +114,9 @@ pub(crate) fn warn_without_unit(setting: &str, text: &str, likely: &str) {
     }
 }
 
-/// The non-empty lines of a file, without a byte order mark or carriage returns at their ends.
+/// The non-empty lines of a file, without the carriage returns at their ends.
 fn lines_of(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let lines = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes).split(|byte| *byte == b'\n');
+    let lines = bytes.split(|byte| *byte == b'\n');
     lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line)).filter(|line| !line.is_empty())
 }
 
@@ -250,8 +250,8 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_drops_the_byte_order_mark_carriage_returns_and_empty_lines() {
-        let lines: Vec<_> = lines_of("\u{feff}a\r\n\r\nb\r\n".as_bytes()).collect();
+    fn lines_of_drops_carriage_returns_and_empty_lines() {
+        let lines: Vec<_> = lines_of(b"a\r\n\r\nb\r\n").collect();
         assert_eq!(lines, [b"a", b"b"]);
     }
 

@@ -1,6 +1,6 @@
 //! Reads the user's own record values (`--payload-file`), which producers send unchanged.
 
-use super::{kept_as_text, lines_of};
+use super::kept_as_text;
 use crate::terminal::warn_once;
 use properties::text_file;
 use serde::de::IgnoredAny;
@@ -186,10 +186,10 @@ fn split_text(text: &str, delimiter: &[u8]) -> Vec<Vec<u8>> {
     values
 }
 
-/// The lines that are not blank. Concatenated files can have a byte order mark on any line.
+/// The lines that are not blank.
 fn lines(text: &str) -> Vec<Vec<u8>> {
     let lines = text.split(if text.contains('\n') { '\n' } else { '\r' });
-    let lines = lines.flat_map(|line| lines_of(line.trim_end_matches('\r').as_bytes()));
+    let lines = lines.map(|line| line.trim_end_matches('\r').as_bytes());
     lines.filter(|line| !line.trim_ascii().is_empty()).map(<[u8]>::to_vec).collect()
 }
 
@@ -207,7 +207,6 @@ fn documents(text: &str) -> Result<Vec<Vec<u8>>, String> {
         matches!(line.trim_ascii(), [b'{' | b'[', ..])
             && serde_json::from_slice::<IgnoredAny>(line).is_err_and(|error| error.is_eof())
     };
-    let text = text.trim_start_matches('\u{feff}');
     if text.trim_start().starts_with('[') && serde_json::from_str::<IgnoredAny>(text).is_ok() {
         return Err(
             "the file is one JSON array, which can mean one value or several (jq -c '.[]' \
@@ -258,7 +257,7 @@ mod tests {
     #[test]
     fn lines_are_the_same_values_in_every_saved_form() {
         let values = ["{\"a\": \"é\"} ", "[INFO]\tb"];
-        for line_end in ["\n", "\r\n", "\r", "\n\n \n", "\r\r\n", "\n\u{feff}"] {
+        for line_end in ["\n", "\r\n", "\r", "\n\n \n", "\r\r\n"] {
             let plain = values.join(line_end);
             let marked = format!("\u{feff}{plain}{line_end}");
             let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();

@@ -37,7 +37,7 @@ struct Table<'t> {
 
 /// Parses the records in the order of the file. An error names the line and the cause.
 pub(super) fn parse(text: &str) -> Result<Vec<Recorded>, String> {
-    let table = Table::find(text.trim_start_matches('\u{feff}'))?;
+    let table = Table::find(text)?;
     // A mark that one number has twice separates thousands throughout the file.
     let repeats = |row: &StringRecord, mark: char| {
         table
@@ -65,7 +65,7 @@ fn split(text: &str, separator: u8) -> impl Iterator<Item = StringRecord> {
 
 /// Whether a cell of the header names this column.
 fn names(cell: &str, column: &str) -> bool {
-    cell.trim_matches(['\u{feff}', '"']).replace([' ', '-'], "_").eq_ignore_ascii_case(column)
+    cell.trim_matches('"').replace([' ', '-'], "_").eq_ignore_ascii_case(column)
 }
 
 /// Whether a row above the header looks like a record rather than a title.

@@ -80,8 +80,7 @@ impl KeySet {
         if text.len() > KEY_SET_BYTES_MAX {
             return Err(Unavailable("the key set is larger than 1 MiB".to_owned()));
         }
-        let document: Value =
-            serde_json::from_str(text.trim_start_matches('\u{feff}')).unwrap_or_default();
+        let document: Value = serde_json::from_str(text).unwrap_or_default();
         let Some(entries) = document["keys"].as_array() else {
             return Err(Unavailable(
                 match document["jwks_uri"].is_string() {

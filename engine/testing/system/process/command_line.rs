@@ -20,11 +20,13 @@ fn invalid_arguments_and_config_files_fail_with_an_exit_code_and_an_explanation(
     std::fs::write(at("kafka.toml"), "listeners=PLAINTEXT://:9092\n").unwrap();
     std::fs::write(at("list.toml"), "log.dirs = [[\"a\"]]\n").unwrap();
     std::fs::write(at("secure.properties"), "listeners=SSL://127.0.0.1:0\n").unwrap();
+    std::fs::write(at("toml.properties"), "log.dirs = \"/data\"\n").unwrap();
     std::fs::write(at("file"), "").unwrap();
     std::os::unix::fs::symlink("/no/such/place", at("link")).unwrap();
     for (args, code, message) in [
         (["serve", "--log.dirz", "d"], 2, "'--log.dirs'"),
         (["serve", "--config", &at("kafka.toml")], 2, ".properties"),
+        (["serve", "--config", &at("toml.properties")], 2, "ends in .toml"),
         (["serve", "--config", &at("list.toml")], 2, "log.dirs: expected a string"),
         (["serve", "--config", &at("secure.properties")], 2, "ssl.keystore.location"),
         (["serve", "--config", &at("none.toml")], 2, "none.toml: No such file"),

@@ -232,14 +232,3 @@ fn a_wildcard_listener_advertises_the_host_name() {
         );
     }
 }
-
-#[test]
-fn toml_is_read_from_a_file_that_is_named_like_a_properties_file() {
-    let dir = temporary();
-    let file = dir.path().join("weir.properties");
-    std::fs::write(&file, "listeners = \"127.0.0.1:0\"\n[num]\npartitions = 7\n").unwrap();
-    let broker = small_broker(&["--config", file.to_str().unwrap()])
-        .default_flag("log.dirs", dir.path().join("data").display())
-        .start();
-    assert_eq!(settings(&mut broker.client(), &["num.partitions"]), ["7"]);
-}

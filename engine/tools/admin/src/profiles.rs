@@ -74,12 +74,11 @@ impl Profiles {
             .ok_or("profiles need a configuration directory; set HOME or XDG_CONFIG_HOME")?
             .join("profiles.json");
         let entries = match std::fs::read(&path) {
-            Ok(bytes) => {
-                serde_json::from_slice(&properties::text_file::unmarked(&bytes).unwrap_or_default())
-                    .map_err(|error| {
-                        format!("{} is malformed: {error}; correct or remove it", path.display())
-                    })?
-            }
+            Ok(bytes) => properties::text_file::decode(&bytes)
+                .and_then(|text| serde_json::from_str(&text).map_err(|error| error.to_string()))
+                .map_err(|error| {
+                    format!("{} is malformed: {error}; correct or remove it", path.display())
+                })?,
             Err(error) if error.kind() == ErrorKind::NotFound => Map::new(),
             Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
         };

@@ -96,7 +96,7 @@ impl Inventory {
     fn visit(&mut self, dir: &Path, name: &str, depth: usize) {
         let has = |file: &str| dir.join(file).is_file();
         let readme = std::fs::read(dir.join("README.md")).ok().filter(|_| depth > 0);
-        let readme = readme.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        let readme = readme.map(|bytes| text_file::decode_lossy(&bytes).into_owned());
         let folder = Folder {
             name: name.to_owned(),
             readme,

@@ -191,7 +191,7 @@ mod tests {
                 r#"{"format":"weir-loadgen-plan","brokers":7.0,"confidence":"at <5%"}"#,
             ),
             ("plan-small/report.html", ""),
-            ("sweep/README.md", "# <Lag>\n\nLag <grows>."),
+            ("sweep/README.md", "\u{feff}# <Lag>\n\nLag <grows>."),
             ("sweep/chart.svg", ""),
             ("sweep/sweep.json", "{}"),
             (

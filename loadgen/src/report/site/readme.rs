@@ -24,7 +24,6 @@ pub(super) fn inline(text: &str) -> String {
 
 /// The HTML of each block, without the title, which the index shows as a heading.
 fn blocks(markdown: &str) -> Vec<String> {
-    let markdown = markdown.trim_start_matches('\u{feff}');
     let (mut blocks, mut html, mut closers) = (Vec::new(), String::new(), Vec::new());
     for (event, range) in Parser::new_ext(markdown, Options::ENABLE_TABLES).into_offset_iter() {
         match event {
@@ -128,10 +127,5 @@ mod tests {
             assert_eq!(inline(text), escape(text));
         }
         assert_eq!(inline("**a**\n\n`b`"), "<b>a</b>  <code>b</code>");
-    }
-
-    #[test]
-    fn byte_order_mark_does_not_turn_the_title_into_text() {
-        assert_eq!(summary("\u{feff}# Title\r\n\r\ntext\r\n"), "<p>text</p>");
     }
 }

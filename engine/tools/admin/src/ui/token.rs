@@ -23,10 +23,7 @@ impl Token {
             match (file, std::env::var_os(VARIABLE).filter(|text| !text.is_empty())) {
                 (Some(path), _) => {
                     let failed = |why: String| format!("--token-file {}: {why}", path.display());
-                    let bytes = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
-                    let bytes = properties::text_file::unmarked(&bytes)
-                        .map_err(|why| failed(why.to_string()))?;
-                    ("--token-file", String::from_utf8_lossy(&bytes).into_owned())
+                    ("--token-file", properties::text_file::read(path).map_err(failed)?)
                 }
                 (None, Some(text)) => (VARIABLE, text.to_string_lossy().into_owned()),
                 (None, None) => {
