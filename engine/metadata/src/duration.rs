@@ -1,36 +1,15 @@
 //! Parses ISO 8601 durations in the format of Java's `Duration`.
 
+use model::calendar::parse_iso8601_duration;
+
 /// Parses a duration of days, hours, minutes and seconds, such as `P1DT2H30M1.5S`, into
 /// milliseconds. Returns `None` for any other text.
 #[must_use]
 pub(crate) fn duration_ms(text: &str) -> Option<i64> {
-    let (days, time) = match text.strip_prefix('P')?.split_once('T') {
-        Some((_, "")) => return None,
-        Some((days, time)) => (days, time),
-        None => (text.strip_prefix('P')?, ""),
-    };
-    let (mut ms, mut any) = (0i64, false);
-    for (mut rest, units) in
-        [(days, &[('D', 86_400_000)][..]), (time, &[('H', 3_600_000), ('M', 60_000)])]
-    {
-        for (unit, unit_ms) in units {
-            if let Some((number, tail)) = rest.split_once(*unit) {
-                let number: i64 = number.parse::<u32>().ok()?.into();
-                ms = ms.checked_add(number.checked_mul(*unit_ms)?)?;
-                (rest, any) = (tail, true);
-            }
-        }
-        if let Some(seconds) = rest.strip_suffix('S').filter(|_| units.len() > 1) {
-            let is_plain = seconds.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-            let seconds = seconds.parse::<f64>().ok().filter(|_| is_plain)?;
-            ms = ms.checked_add((seconds * 1000.0) as i64)?;
-            (rest, any) = ("", true);
-        }
-        if !rest.is_empty() {
-            return None;
-        }
-    }
-    any.then_some(ms)
+    // Unlike ISO 8601, Java has no weeks, and fractions only of seconds.
+    let is_java =
+        !text.contains(['W', 'w']) && (!text.contains(['.', ',']) || text.ends_with(['S', 's']));
+    parse_iso8601_duration(text).filter(|_| is_java)?.as_millis().try_into().ok()
 }
 
 #[cfg(test)]
@@ -49,6 +28,9 @@ mod tests {
             ("PT", None),
             ("1D", None),
             ("P1M", None),
+            ("P1W", None),
+            ("PT1.5H", None),
+            ("-PT1H", None),
             ("PT-1H", None),
             ("P1D2H", None),
             ("PTS", None),

@@ -1,9 +1,10 @@
 //! Converts between dates as text and milliseconds since the Unix epoch, for both the broker
 //! program and the load generator.
 
-use jiff::Timestamp;
-use jiff::fmt::temporal::Pieces;
+use jiff::fmt::temporal::{Pieces, SpanParser};
 use jiff::tz::Offset;
+use jiff::{SpanRelativeTo, Timestamp};
+use std::time::Duration;
 
 /// Formats a time in UTC with a `strftime` pattern. A time beyond the year 9999 stays a number.
 #[must_use]
@@ -28,6 +29,14 @@ pub fn parse_iso8601(text: &str) -> Option<i64> {
     (offset.is_some() || pieces.time_zone_annotation().is_none()).then_some(())?;
     let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
     Some(offset.unwrap_or(Offset::UTC).to_timestamp(local).ok()?.as_millisecond())
+}
+
+/// Parses an ISO 8601 duration such as `P1DT2H`. It is `None` for a negative one, and for months and
+/// years, which have no fixed length.
+#[must_use]
+pub fn parse_iso8601_duration(text: &str) -> Option<Duration> {
+    let span = SpanParser::new().parse_span(text).ok()?;
+    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok()
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Parses the durations and points in time that users type, for both programs.
 
-use crate::calendar::parse_iso8601;
+use crate::calendar::{parse_iso8601, parse_iso8601_duration};
 
 const SECOND: u64 = 1_000_000;
 /// The spellings of each unit, and its microseconds.
@@ -41,13 +41,8 @@ fn sum_of_terms(text: &str) -> Option<u128> {
 /// The microseconds of a duration such as `1h30m`, `7 days` or `PT15M`.
 #[must_use]
 pub fn duration_us(text: &str) -> Option<u128> {
-    let Some(iso) = text.trim().strip_prefix('P') else {
-        return sum_of_terms(text);
-    };
-    // Before the T, an M means months, which have no fixed length.
-    let (days, time) = iso.split_once('T').unwrap_or((iso, ""));
-    (!days.contains(['M', 'm'])).then_some(())?;
-    sum_of_terms(&format!("{days}{time}").to_ascii_lowercase())
+    let Some(iso) = parse_iso8601_duration(text.trim()) else { return sum_of_terms(text) };
+    iso.subsec_nanos().is_multiple_of(1_000).then_some(iso.as_micros())
 }
 
 /// As `duration_us`, if the duration is a whole number of milliseconds that fits Kafka's `long`.
