@@ -9,7 +9,7 @@ use benches::{
 };
 use model::{Compression, RecordBatch};
 use std::path::{Path, PathBuf};
-use testkit::{Broker, Cluster, Command, TempDir};
+use testkit::{Broker, Cluster, Command};
 use wire::messages::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, AlterableConfig,
 };
@@ -28,10 +28,10 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) {
-    let tail_caches = TempDir::under(Path::new("/dev/shm"));
+    let tail_caches = testkit::temp_dir_in(Path::new("/dev/shm"));
     // valgrind cannot run io_uring.
     let broker = || {
-        Broker::in_temporary(&args.program, TempDir::under(&args.profiles))
+        Broker::in_temporary(&args.program, testkit::temp_dir_in(&args.profiles))
             .args(["--weir.io=epoll", "--weir.shards=1", "--weir.pin.threads=false"])
             .args(["--weir.scrub.interval.ms=0", "--weir.fetch.linger.ms=0"])
             .default_flag("weir.tail.shared", tail_caches.path().display())

@@ -4,7 +4,7 @@ use runtime::fs::TemporaryDir;
 
 use std::path::PathBuf;
 use std::process::Output;
-use testkit::{Broker, Command, TempDir};
+use testkit::{Broker, Command};
 
 /// The parent directory for broker data: `/dev/shm` if it has enough space. These tests time the
 /// generator, so a stalling disk must not affect them.
@@ -37,7 +37,7 @@ pub(crate) fn temporary() -> TemporaryDir {
 
 /// loadgen's embedded broker, stopped.
 pub(crate) fn embedded_broker() -> Broker {
-    let home = TempDir::under(&data_root());
+    let home = testkit::temp_dir_in(&data_root());
     Broker::in_temporary(env!("CARGO_BIN_EXE_loadgen"), home).subcommand("embedded-broker")
 }
 

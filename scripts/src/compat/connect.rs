@@ -35,31 +35,30 @@ const CHANGES: &str = "shop.public.orders";
 /// drop.
 struct Postgres {
     bin: PathBuf,
-    dir: PathBuf,
+    dir: testkit::TempDir,
     port: String,
 }
 
 impl Postgres {
     fn start() -> Result<Self, String> {
         let bin = Self::programs()?;
-        let dir = std::env::temp_dir().join(format!("weir-connect-{}", std::process::id()));
-        empty(&dir)?;
+        let dir = testkit::temp_dir();
         let address = free_address();
         let port = address.rsplit_once(':').expect("host:port").1.to_owned();
         let postgres = Self { bin, dir, port };
         if Self::is_root() {
             // PostgreSQL refuses to run as root.
-            let dir = postgres.dir.display().to_string();
+            let dir = postgres.dir.path().display().to_string();
             steps::run("chown", &["postgres", &dir])?;
         }
-        let data = postgres.dir.join("data").display().to_string();
+        let data = postgres.dir.path().join("data").display().to_string();
         postgres.run_program("initdb", &["-D", &data, "-A", "trust", "-U", "postgres"])?;
         let options = format!(
             "-p {} -c listen_addresses=127.0.0.1 -c wal_level=logical -c fsync=off -c unix_socket_directories={}",
             postgres.port,
-            postgres.dir.display()
+            postgres.dir.path().display()
         );
-        let log = postgres.dir.join("log").display().to_string();
+        let log = postgres.dir.path().join("log").display().to_string();
         postgres
             .run_program("pg_ctl", &["-D", &data, "-w", "-l", &log, "-o", &options, "start"])?;
         Ok(postgres)
@@ -120,9 +119,8 @@ impl Postgres {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        let data = self.dir.join("data").display().to_string();
+        let data = self.dir.path().join("data").display().to_string();
         let _ = self.run_program("pg_ctl", &["-D", &data, "-m", "immediate", "stop"]);
-        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 

@@ -9,7 +9,7 @@ use crate::support::weir;
 use crate::tools::{conda, debian};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use testkit::{Broker, Command, TempDir};
+use testkit::{Broker, Command};
 
 const TARGET: &str = "aarch64-unknown-linux-gnu";
 const QEMU: [&str; 3] = ["qemu-aarch64", "-L", "/usr/aarch64-linux-gnu"];
@@ -59,7 +59,7 @@ pub(crate) fn run() -> Done {
         steps::run_with_env("cargo", &line.split(' ').chain(common).collect::<Vec<_>>(), &env)?;
     }
     let programs = dir.join(TARGET).join("debug");
-    let broker = Broker::in_temporary(programs.join("weir"), TempDir::under(&dir));
+    let broker = Broker::in_temporary(programs.join("weir"), testkit::temp_dir_in(&dir));
     let broker = broker.launcher(&QEMU).args(["--weir.shards=2"]).try_start()?;
     for codec in CODECS {
         run_load(&programs.join("loadgen"), &broker, codec)

@@ -19,10 +19,7 @@ const SHORTER: &str = "--duration 10s --quiet --output result";
 const FROM_GIT: &str = "target/compat/install-from-git";
 
 pub(crate) fn run() -> Done {
-    let home = std::env::temp_dir().join(format!("weir-install-{}", std::process::id()));
-    let done = install_and_run(&home);
-    let _ = std::fs::remove_dir_all(&home);
-    done
+    install_and_run(testkit::temp_dir().path())
 }
 
 fn install_and_run(home: &Path) -> Done {

@@ -4,7 +4,7 @@ use crate::support::steps::{Done, program, top};
 use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
-use testkit::{Broker, TempDir};
+use testkit::Broker;
 
 /// Starts the release build on the data directory `data`, which outlives the broker.
 pub(crate) fn start_on(data: &Path, args: &[&str]) -> Result<Broker, String> {
@@ -16,7 +16,7 @@ pub(crate) fn start_on(data: &Path, args: &[&str]) -> Result<Broker, String> {
 pub(crate) fn start_fresh(weir: &Path, folder: &str, args: &[&str]) -> Result<Broker, String> {
     let parent = top().join("target").join(folder);
     let _ = std::fs::remove_dir_all(&parent);
-    Ok(Broker::in_temporary(weir, TempDir::under(&parent)).args(args).try_start()?)
+    Ok(Broker::in_temporary(weir, testkit::temp_dir_in(&parent)).args(args).try_start()?)
 }
 
 /// Sends SIGINT, as Ctrl-C does, and requires a successful exit.

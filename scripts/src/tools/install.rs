@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn concurrent_jobs_share_one_complete_installation_and_a_failed_one_is_repeated() {
-        let home = std::env::temp_dir().join(format!("weir-install-{}", std::process::id()));
+        let temporary = testkit::temp_dir();
+        let home = temporary.path().to_owned();
         assert_eq!(
             once_if(true, &home, "1", || Err("no network".to_owned())),
             Err("no network".to_owned())
@@ -119,7 +120,6 @@ mod tests {
             }
         });
         assert_eq!(started.load(SeqCst), 1);
-        std::fs::remove_dir_all(home).unwrap();
     }
 
     #[test]
@@ -133,7 +133,8 @@ mod tests {
 
     #[test]
     fn tool_is_reinstalled_when_its_pinned_version_changes_but_never_while_tests_run() {
-        let home = std::env::temp_dir().join(format!("weir-pins-{}", std::process::id()));
+        let temporary = testkit::temp_dir();
+        let home = temporary.path().to_owned();
         let refused = || Err("refused".to_owned());
         assert!(once_if(false, &home, "1", || Ok(())).unwrap_err().contains("is not installed"));
         once_if(true, &home, "1", || Ok(())).unwrap();
@@ -141,6 +142,5 @@ mod tests {
         assert_eq!(once_if(true, &home, "2", refused), refused());
         assert_eq!(once_if(false, &home, "2", || Ok(())), refused());
         assert_eq!(once_if(false, &home, "1", || Ok(())), refused());
-        std::fs::remove_dir_all(home).unwrap();
     }
 }

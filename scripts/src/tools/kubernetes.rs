@@ -55,12 +55,12 @@ mod tests {
 
     #[test]
     fn cluster_accepts_cgroup_v1_and_v2_with_the_controllers_of_the_kubelet() {
-        let root = std::env::temp_dir().join(format!("weir-cgroups-{}", std::process::id()));
+        let temporary = testkit::temp_dir();
+        let root = temporary.path().to_owned();
         let with = |file, text| steps::write(&root.join(file), text).and(check_cgroups(&root));
         assert_eq!(with("cgroup.subtree_control", "cpuset cpu io memory pids\n"), Ok(()));
         let refusal = with("cgroup.subtree_control", "cpuset memory pids\n").unwrap_err();
         assert!(refusal.contains("echo +cpu >"), "{refusal}");
         assert_eq!(with("memory/tasks", ""), Ok(()));
-        std::fs::remove_dir_all(root).unwrap();
     }
 }

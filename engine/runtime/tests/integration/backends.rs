@@ -285,7 +285,7 @@ fn durable_write_adds_an_fdatasync_except_on_ext4_and_xfs() {
         for parent in ["/dev/shm", env!("CARGO_TARGET_TMPDIR")] {
             let kind = testkit::Command::new("stat").args(["-fc%T", parent]).output().unwrap();
             let is_reliable = kind.stdout.starts_with(b"ext") || kind.stdout.starts_with(b"xfs");
-            let dir = testkit::TempDir::under(Path::new(parent));
+            let dir = testkit::temp_dir_in(Path::new(parent));
             let path = dir.path().join("file");
             assert_eq!(write_block(&path, false).await.unwrap(), 1, "{parent}");
             let operations = write_block(&path, true).await.unwrap();

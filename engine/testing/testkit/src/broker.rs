@@ -60,7 +60,7 @@ impl From<StartError> for String {
 impl Broker {
     /// A stopped broker with a temporary directory.
     pub fn new(program: impl AsRef<Path>) -> Self {
-        Self::in_temporary(program, TempDir::default())
+        Self::in_temporary(program, crate::temp_dir())
     }
 
     /// A stopped broker that owns `home`.

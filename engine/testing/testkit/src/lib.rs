@@ -26,7 +26,8 @@ pub use polling::{HANG_TIMEOUT, Observation, eventually, try_eventually};
 pub use ports::{free_address, free_port};
 pub use process::Process;
 pub use sample_load::SampleLoad;
-pub use temp_dir::TempDir;
+pub use temp_dir::{temp_dir, temp_dir_in};
+pub use tempfile::TempDir;
 
 /// The start of the panic message of [`unavailable`].
 pub const UNAVAILABLE: &str = "this machine cannot run the test";

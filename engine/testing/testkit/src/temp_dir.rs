@@ -1,40 +1,27 @@
-//! A temporary directory that needs no engine crate.
+//! The temporary directories of tests, which need no engine crate.
 
-use std::hash::{BuildHasher, RandomState};
-use std::path::{Path, PathBuf};
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use tempfile::{Builder, TempDir};
 
-/// An empty directory with a random name. Dropping it removes the directory and its contents.
-#[derive(Debug)]
-pub struct TempDir(PathBuf);
-
-impl TempDir {
-    /// Creates a directory under `parent`.
-    ///
-    /// # Panics
-    /// The directory cannot be created.
-    #[must_use]
-    pub fn under(parent: &Path) -> Self {
-        let path = parent.join(format!("weir-test-{:016x}", RandomState::new().hash_one(0)));
-        let created = std::fs::create_dir_all(parent).and_then(|()| std::fs::create_dir(&path));
-        created.unwrap_or_else(|error| panic!("cannot create {}: {error}", path.display()));
-        Self(path)
-    }
-
-    /// The directory.
-    #[must_use]
-    pub fn path(&self) -> &Path {
-        &self.0
-    }
+/// Creates an empty directory under `parent`. Other users can enter it, because some tests start a
+/// program as another user.
+///
+/// # Panics
+/// The directory cannot be created.
+#[must_use]
+pub fn temp_dir_in(parent: &Path) -> TempDir {
+    let mut builder = Builder::new();
+    builder.prefix("weir-test-").permissions(Permissions::from_mode(0o755));
+    let created = std::fs::create_dir_all(parent).and_then(|()| builder.tempdir_in(parent));
+    created.unwrap_or_else(|error| {
+        panic!("cannot create a directory in {}: {error}", parent.display())
+    })
 }
 
-impl Default for TempDir {
-    fn default() -> Self {
-        Self::under(&std::env::temp_dir())
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
+/// As [`temp_dir_in`], in the system's directory for temporary files.
+#[must_use]
+pub fn temp_dir() -> TempDir {
+    temp_dir_in(&std::env::temp_dir())
 }

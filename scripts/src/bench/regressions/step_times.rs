@@ -74,7 +74,7 @@ pub(super) fn regressions(
 /// processes can only add time. The files are in memory and all processes share one processor, so
 /// that the time is that of the code, and not that of the disk or of waking another core.
 fn times_ns(program: &Path) -> Result<BTreeMap<String, f64>, String> {
-    let home = testkit::TempDir::under(Path::new("/dev/shm"));
+    let home = testkit::temp_dir_in(Path::new("/dev/shm"));
     let mut run = Command::new("taskset");
     run.args(["--cpu-list", &first_processor()?]).arg(program);
     run.args(["--bench", "--noplot", "--nresamples=1001", "--sample-size=12"]);

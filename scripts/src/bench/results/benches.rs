@@ -5,7 +5,6 @@ use crate::bench::results::store::{Store, component};
 use crate::bench::spread::Spread;
 use crate::support::steps::{self, Done};
 use std::collections::BTreeMap;
-use testkit::TempDir;
 
 const RUNTIMES: [&str; 4] = ["Weir", "glommio", "tokio-uring", "std"];
 
@@ -17,7 +16,7 @@ fn measure(store: &Store, package: &str) -> Result<Medians, String> {
     args.extend(store.is_trial.then_some("--quick"));
     let mut medians = Medians::new();
     for _ in 0..store.rounds {
-        let home = TempDir::default();
+        let home = testkit::temp_dir();
         steps::run_with_env("cargo", &args, &[("CRITERION_HOME", home.path())])?;
         for Benchmark { name, samples_ns } in criterion::read(home.path())? {
             medians.entry(name).or_default().push(Spread::of(&samples_ns).median / 1000.0);

@@ -141,7 +141,8 @@ mod tests {
     #[test]
     #[ignore = "needs git: cargo xtask check"]
     fn figure_is_accepted_only_with_the_version_and_sources_of_an_ancestor() {
-        let dir = std::env::temp_dir().join(format!("weir-origin-{}", std::process::id()));
+        let temporary = testkit::temp_dir();
+        let dir = temporary.path().to_owned();
         steps::write(&dir.join("Cargo.toml"), "version = \"1.2.3\"\n").unwrap();
         let commit = |change: &str| {
             let commit = "git -c user.name=test -c user.email=test@example.org commit -qm change";
@@ -162,6 +163,5 @@ mod tests {
         ] {
             assert!(verify(&dir, &page).remove(0).unwrap_err().contains(reason), "{page}");
         }
-        std::fs::remove_dir_all(dir).unwrap();
     }
 }
