@@ -11,9 +11,11 @@ use crate::report::experiment::charts::{self, Axis};
 use crate::report::experiment::document::{Conclusion, Document};
 use crate::report::experiment::measures::Measure;
 use crate::report::experiment::point::{Point, main_lag, main_latency};
+use crate::report::html::Html;
 use crate::report::output::{Output, pretty};
 use crate::report::{html, markdown};
 use crate::verdict::result::{RunResult, Sample};
+use askama::Template;
 
 const HEAD: [&str; 8] = ["", "A", "B", "B/A", "95 %", "A/A", "p (Holm)", ""];
 
@@ -28,6 +30,14 @@ pub(super) struct Comparison {
     pub(super) tally: Tally,
     pub(super) compared: Vec<Compared>,
     pub(super) ending: ExitStatus,
+}
+
+#[derive(Template)]
+#[template(path = "experiment/comparison.html")]
+struct Contents {
+    charts: Html,
+    differences: Html,
+    typical_runs: Vec<Html>,
 }
 
 impl Comparison {
@@ -57,13 +67,12 @@ impl Comparison {
             notes: self.notes(&differ),
         };
         let (rows, names) = (self.rows(), self.points.each_ref().map(|side| side.name.clone()));
-        let page = format!(
-            "{}<h2>Differences</h2>{}<div class=\"charts\">{}</div>",
-            charts::all(&[Axis { name: "", values: &names }], &self.points),
-            html::table(&HEAD, &rows),
-            self.typical_runs()
-        );
-        document.write(&page, &markdown::table(&HEAD, &rows), output)
+        let contents = Contents {
+            charts: charts::all(&[Axis { name: "", values: &names }], &self.points),
+            differences: html::table(&HEAD, &rows),
+            typical_runs: self.typical_runs(),
+        };
+        document.write(Html::of(contents), &markdown::table(&HEAD, &rows), output)
     }
 
     fn first_runs(&self) -> Option<(&RunResult, &RunResult)> {
@@ -218,17 +227,14 @@ impl Comparison {
     }
 
     /// Charts the latency distribution and the lag over time of each side's median run.
-    fn typical_runs(&self) -> String {
+    fn typical_runs(&self) -> Vec<Html> {
         let draw = |chart: Chart<'_>, measure, of: &dyn Fn(&RunResult) -> Vec<(f64, f64)>| {
             let line = |side: &Point| {
                 let run = side.typical_run(measure).filter(|run| run.is_counted)?;
                 Some(Line::new(format!("{} ({})", side.name, run.directory), of(&run.result)))
             };
             let drawn: Vec<Line> = self.points.iter().filter_map(line).collect();
-            match drawn.iter().all(|line| line.points.is_empty()) {
-                true => String::new(),
-                false => format!("<div>{}</div>", lines(&chart, &drawn)),
-            }
+            drawn.iter().any(|line| !line.points.is_empty()).then(|| lines(&chart, &drawn))
         };
         let latency = main_latency(&self.points);
         let is_produce = matches!(latency, Measure::Produce(_));
@@ -247,7 +253,10 @@ impl Comparison {
             let point = |of: &Sample| Some((of.at_s, *of.lag_records.iter().max()? as f64));
             run.series.iter().filter(|sample| sample.at_s >= 0.0).filter_map(point).collect()
         };
-        draw(percentiles, latency, &curve) + &draw(timeline, Measure::MaxLag, &lag)
+        draw(percentiles, latency, &curve)
+            .into_iter()
+            .chain(draw(timeline, Measure::MaxLag, &lag))
+            .collect()
     }
 }
 

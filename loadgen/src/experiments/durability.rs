@@ -388,13 +388,15 @@ fn report(
          discard writes that reached the disk without an fsync; the broker's own power-loss test \
          covers that case."
     );
-    let body = format!(
-        "<h1>loadgen durability</h1><p class=\"lead\">Performance and data loss for each durability \
-         setting. Latencies are in ms.</p>{}<p>{notes}</p>{}",
-        html::table(&head, &rows),
-        html::list(&remarks)
-    );
-    output.write("report.html", &html::page("loadgen durability", &body))?;
+    let body = html::TablePage {
+        heading: "loadgen durability",
+        lead: "Performance and data loss for each durability setting. Latencies are in ms.",
+        table: html::table(&head, &rows),
+        explanation: &notes,
+        notes: html::list(&remarks),
+        charts: html::Html::default(),
+    };
+    output.write("report.html", &html::page("loadgen durability", "", body))?;
     let text = format!(
         "### loadgen durability\n\n{}\n{notes}\n\n{}",
         markdown::table(&head, &rows),

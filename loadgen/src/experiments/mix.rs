@@ -5,7 +5,6 @@ use crate::experiments::batch;
 use crate::options::args::Args;
 use crate::options::flags::Variant;
 use crate::options::{applicability, faults};
-use crate::report::charts::escape;
 use crate::report::experiment::caveats;
 use crate::report::experiment::measures::Measure;
 use crate::report::multi_run::{NamedRun, overlay_charts};
@@ -184,15 +183,15 @@ fn report(runs: &[NamedRun], output: &Output) -> Result<(), Failure> {
     }
     let named = (1..).zip(runs).map(|(number, run)| (format!("load-{number}"), &run.result));
     let notes = [batch::warnings(), caveats::grouped_notes(&named.collect::<Vec<_>>())].concat();
-    let body = format!(
-        "<h1>{} concurrent workloads</h1><p class=\"lead\">{}</p>{}<p>{note}</p>{}{}",
-        runs.len(),
-        escape(&summary::cluster(&runs[0].result)),
-        html::table(&HEAD, &rows),
-        html::list(&notes),
-        overlay_charts(runs)
-    );
-    output.write("report.html", &html::page("loadgen: concurrent workloads", &body))?;
+    let body = html::TablePage {
+        heading: &format!("{} concurrent workloads", runs.len()),
+        lead: &summary::cluster(&runs[0].result),
+        table: html::table(&HEAD, &rows),
+        explanation: &note,
+        notes: html::list(&notes),
+        charts: overlay_charts(runs),
+    };
+    output.write("report.html", &html::page("loadgen: concurrent workloads", "", body))?;
     let text = format!("{}\n{note}\n\n{}", markdown::table(&HEAD, &rows), markdown::list(&notes));
     output.write("report.md", &text)?;
     crate::report::output::show(&text, output.dir());

@@ -57,7 +57,7 @@ impl Sweep<'_> {
             points: self.points,
             notes: vec![method.to_owned()],
         };
-        document.write(&charts::all(&self.axes, self.points), &self.markdown(), output)
+        document.write(charts::all(&self.axes, self.points), &self.markdown(), output)
     }
 
     /// The combinations that ran, each with the worst of the runs behind its figures.
@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn every_file_of_a_sweep_keeps_the_bounds_and_caveats_of_its_runs() {
         let bounds =
-            ["\"end_to_end_p99_ms\": \">=\"", "e2e p99 >=7.000", ">=7.000", "≥7 !", "&gt;=7.000"];
+            ["\"end_to_end_p99_ms\": \">=\"", "e2e p99 >=7.000", ">=7.000", "≥7 !", "&#62;=7.000"];
         let files = files(&["1,2"]);
         for (text, bound) in files.iter().zip(bounds) {
             assert!(text.contains(bound) && text.contains("consumers fell behind"), "{text}");

@@ -1,6 +1,7 @@
 //! Line charts and heat maps as SVG without scripts, so that reports open offline and print.
 
-use std::fmt::Write as _;
+use super::html::Html;
+use askama::Template;
 
 const WIDTH: f64 = 760.0;
 const HEIGHT: f64 = 260.0;
@@ -97,10 +98,6 @@ impl Chart<'_> {
         let range = self.x_range.into_iter().flat_map(|(from, to)| [from, to]);
         Axis::of(values.chain(range), self.x_scale)
     }
-}
-
-pub(crate) fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
 /// The range and scale of one axis.
@@ -224,50 +221,44 @@ fn thin(points: &[(f64, f64)]) -> Vec<(f64, f64)> {
     points.chunks(each).map(largest).collect()
 }
 
-fn frame(out: &mut String, chart: &Chart<'_>, x: &Axis, y: &Axis) {
-    let _ = write!(
-        out,
-        "<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"{title}\"><text class=\"title\" x=\"{LEFT}\" y=\"14\">{title}</text>",
-        title = escape(chart.title)
-    );
-    let (right, bottom) = (WIDTH - RIGHT, HEIGHT - BOTTOM);
-    for &(from, to, class) in &chart.shaded {
-        let (a, b) = (px(x, from), px(x, to));
+/// A chart's axes, shaded ranges and legend around its `marks`.
+#[derive(Template)]
+#[template(path = "chart/frame.html")]
+struct Frame<'f> {
+    chart: &'f Chart<'f>,
+    /// The CSS class, the left edge, the width and the height of each shaded range.
+    shades: Vec<(&'static str, f64, f64, f64)>,
+    /// The position and the label of each tick.
+    x_ticks: Vec<(f64, String)>,
+    y_ticks: Vec<(f64, String)>,
+    marks: Html,
+    /// The colour and the name of each line.
+    keys: Vec<(&'static str, &'f str)>,
+    /// The CSS class and the label of each kind of shaded range that the chart shows.
+    shade_keys: Vec<(&'static str, &'static str)>,
+}
+
+fn frame(chart: &Chart<'_>, x: &Axis, y: &Axis, marks: Html, lines: &[Line]) -> Html {
+    let shades = chart.shaded.iter().map(|&(from, to, class)| {
         // An outage overlaps its fault, so it is a strip along the top edge.
-        let height = if class == "outage" { 6.0 } else { bottom - TOP };
-        if b > a {
-            let _ = write!(
-                out,
-                "<rect class=\"{class}\" x=\"{a:.1}\" y=\"{TOP}\" width=\"{:.1}\" height=\"{:.1}\"/>",
-                b - a,
-                height
-            );
-        }
-    }
-    for (value, label) in y.ticks() {
-        let at = py(y, value);
-        let _ = write!(
-            out,
-            "<path class=\"grid\" d=\"M{LEFT} {at:.1}H{right}\"/><text class=\"tick\" x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\">{label}</text>",
-            LEFT - 6.0,
-            at + 4.0
-        );
-    }
-    for (value, label) in x.ticks() {
-        let at = px(x, value);
-        let _ = write!(
-            out,
-            "<path class=\"grid\" d=\"M{at:.1} {TOP}V{bottom}\"/><text class=\"tick\" x=\"{at:.1}\" y=\"{:.1}\" text-anchor=\"middle\">{label}</text>",
-            bottom + 14.0
-        );
-    }
-    let _ = write!(
-        out,
-        "<text class=\"axis\" x=\"{right}\" y=\"{:.1}\" text-anchor=\"end\">{}</text><text class=\"axis\" x=\"{right}\" y=\"14\" text-anchor=\"end\">{}</text>",
-        HEIGHT - 8.0,
-        escape(chart.x),
-        escape(chart.y)
-    );
+        let height = if class == "outage" { 6.0 } else { HEIGHT - BOTTOM - TOP };
+        (class, px(x, from), px(x, to) - px(x, from), height)
+    });
+    let ticks = |axis: &Axis, place: fn(&Axis, f64) -> f64| {
+        axis.ticks().into_iter().map(|(value, label)| (place(axis, value), label)).collect()
+    };
+    let is_shown = |(class, _): &(&str, &str)| {
+        chart.shaded.iter().any(|(from, to, shown)| shown == class && to > from)
+    };
+    Html::of(Frame {
+        chart,
+        shades: shades.filter(|(_, _, width, _)| *width > 0.0).collect(),
+        x_ticks: ticks(x, px),
+        y_ticks: ticks(y, py),
+        marks,
+        keys: COLOURS.into_iter().cycle().zip(lines.iter().map(|line| &*line.name)).collect(),
+        shade_keys: chart.shade_labels.iter().copied().filter(is_shown).collect(),
+    })
 }
 
 fn px(axis: &Axis, value: f64) -> f64 {
@@ -279,99 +270,49 @@ fn py(axis: &Axis, value: f64) -> f64 {
 }
 
 /// Draws lines in one chart, followed by its legend and data table.
-pub(crate) fn lines(chart: &Chart<'_>, lines: &[Line]) -> String {
+pub(crate) fn lines(chart: &Chart<'_>, lines: &[Line]) -> Html {
+    #[derive(Template)]
+    #[template(path = "chart/line.html")]
+    struct Drawn<'d> {
+        line: &'d Line,
+        colour: &'static str,
+        /// The position of each point, and its value in words.
+        points: Vec<(f64, f64, String)>,
+    }
     let all = || lines.iter().flat_map(|line| &line.points);
     let x = chart.x_axis(all().map(|point| point.0));
     let y = Axis::of(all().map(|point| point.1), chart.y_scale);
-    let mut out = String::new();
-    frame(&mut out, chart, &x, &y);
-    for (number, line) in lines.iter().enumerate() {
-        let colour = COLOURS[number % COLOURS.len()];
-        let points: Vec<(f64, f64)> =
-            thin(&line.points).into_iter().filter(|p| p.0.is_finite() && p.1.is_finite()).collect();
-        if line.dots {
-            for point in &points {
-                let fill = if line.hollow { "none" } else { colour };
-                let _ = write!(
-                    out,
-                    "<circle cx=\"{:.1}\" cy=\"{:.1}\" r=\"4\" fill=\"{fill}\" stroke=\"{colour}\"/>",
-                    px(&x, point.0),
-                    py(&y, point.1)
-                );
-            }
-        } else {
-            let path: Vec<String> = points
-                .iter()
-                .map(|point| format!("{:.1} {:.1}", px(&x, point.0), py(&y, point.1)))
-                .collect();
-            if !path.is_empty() {
-                let dash = if line.dashed { " stroke-dasharray=\"5 4\"" } else { "" };
-                let _ = write!(
-                    out,
-                    "<path class=\"line\" stroke=\"{colour}\"{dash} d=\"M{}\"/>",
-                    path.join("L")
-                );
-            }
-        }
-        // Invisible circles show each value as a tooltip without a script.
-        for point in &points {
-            let _ = write!(
-                out,
-                "<circle class=\"at\" cx=\"{:.1}\" cy=\"{:.1}\" r=\"5\"><title>{}: {} at {}</title></circle>",
-                px(&x, point.0),
-                py(&y, point.1),
-                escape(&line.name),
-                precise(point.1),
-                precise(point.0)
-            );
-        }
-    }
-    out += "</svg><p class=\"legend\">";
-    for (number, line) in lines.iter().enumerate() {
-        let colour = COLOURS[number % COLOURS.len()];
-        let _ =
-            write!(out, "<span><i style=\"background:{colour}\"></i>{}</span>", escape(&line.name));
-    }
-    out + &shade_legend(chart) + "</p>" + &data(chart, lines)
-}
-
-/// A legend entry for each kind of shaded range that the chart shows.
-fn shade_legend(chart: &Chart<'_>) -> String {
-    let mut out = String::new();
-    for (class, label) in &chart.shade_labels {
-        if chart.shaded.iter().any(|(from, to, shown)| shown == class && to > from) {
-            let _ = write!(out, "<span><i class=\"{class}\"></i>{label}</span>");
-        }
-    }
-    out
+    let marks = lines.iter().zip(COLOURS.into_iter().cycle()).map(|(line, colour)| {
+        let finite = thin(&line.points).into_iter().filter(|p| p.0.is_finite() && p.1.is_finite());
+        let point = |(at, value)| {
+            (px(&x, at), py(&y, value), format!("{} at {}", precise(value), precise(at)))
+        };
+        Html::of(Drawn { line, colour, points: finite.map(point).collect() })
+    });
+    frame(chart, &x, &y, marks.collect(), lines) + data(chart, lines)
 }
 
 /// Renders the chart's data as a table, for screen readers and for exact values.
-fn data(chart: &Chart<'_>, lines: &[Line]) -> String {
-    let mut out = format!(
-        "<details class=\"data\"><summary>data</summary><div class=\"scroll\"><table><caption>{}</caption><tr><th scope=\"col\">{}</th>",
-        escape(chart.title),
-        escape(chart.x)
-    );
-    lines.iter().for_each(|line| out += &format!("<th scope=\"col\">{}</th>", escape(&line.name)));
-    out += "</tr>";
+fn data(chart: &Chart<'_>, lines: &[Line]) -> Html {
+    #[derive(Template)]
+    #[template(path = "chart/data.html")]
+    struct Data<'d> {
+        chart: &'d Chart<'d>,
+        lines: &'d [Line],
+        rows: Vec<(String, Vec<String>)>,
+    }
     let mut places: Vec<f64> =
         lines.iter().flat_map(|line| thin(&line.points)).map(|p| p.0).collect();
     places.sort_by(f64::total_cmp);
     places.dedup();
-    for place in places {
+    let row = |place: f64| {
         let is_percentile = matches!(chart.x_scale, Scale::Percentile);
         let label =
             if is_percentile { ((place * 1e6).round() / 1e6).to_string() } else { precise(place) };
-        let _ = write!(out, "<tr><th scope=\"row\">{label}</th>");
-        for line in lines {
-            let found = line.points.iter().find(|point| point.0 == place);
-            let _ =
-                write!(out, "<td>{}</td>", found.map_or(String::new(), |point| precise(point.1)));
-        }
-        out += "</tr>";
-    }
-    out + "</table></div></details>"
+        let found = lines.iter().map(|line| line.points.iter().find(|point| point.0 == place));
+        (label, found.map(|found| found.map_or(String::new(), |point| precise(point.1))).collect())
+    };
+    Html::of(Data { chart, lines, rows: places.into_iter().map(row).collect() })
 }
 
 /// Formats a number with fewer decimals the larger it is.
@@ -384,15 +325,26 @@ fn precise(value: f64) -> String {
     format!("{value:.decimals$}")
 }
 
+#[derive(Template)]
+#[template(path = "chart/heat_cell.html")]
+struct HeatCell {
+    x: f64,
+    y: f64,
+    width: f64,
+    height: f64,
+    opacity: f64,
+    title: String,
+}
+
 /// Draws a heat map of latency over time. A cell's darkness grows with the logarithm of its count.
-pub(crate) fn heat(chart: &Chart<'_>, edges: &[f64], columns: &[(f64, Vec<u64>)]) -> String {
+pub(crate) fn heat(chart: &Chart<'_>, edges: &[f64], columns: &[(f64, Vec<u64>)]) -> Html {
     let used = |column: &(f64, Vec<u64>)| {
         let first = column.1.iter().position(|count| *count > 0)?;
         let last = column.1.iter().rposition(|count| *count > 0)?;
         Some((first, last))
     };
     let spans: Vec<(usize, usize)> = columns.iter().filter_map(used).collect();
-    let Some(low) = spans.iter().map(|span| span.0).min() else { return String::new() };
+    let Some(low) = spans.iter().map(|span| span.0).min() else { return Html::default() };
     let high = spans.iter().map(|span| span.1).max().unwrap_or(low);
     let edge = |at: usize| edges[at.min(edges.len() - 1)];
     let y = Axis {
@@ -404,8 +356,7 @@ pub(crate) fn heat(chart: &Chart<'_>, edges: &[f64], columns: &[(f64, Vec<u64>)]
     let (from, to) = chart.x_range.unwrap_or(own);
     let x = Axis { from, to, scale: Scale::Linear };
     let most = columns.iter().flat_map(|column| &column.1).copied().max().unwrap_or(1) as f64;
-    let mut out = String::new();
-    frame(&mut out, chart, &x, &y);
+    let mut cells = Vec::new();
     // In a long run, adjacent samples share a column.
     let each = columns.len().div_ceil(240).max(1);
     for group in columns.chunks(each) {
@@ -418,19 +369,17 @@ pub(crate) fn heat(chart: &Chart<'_>, edges: &[f64], columns: &[(f64, Vec<u64>)]
             }
             let strength = (1.0 + count as f64).ln() / (1.0 + most * each as f64).ln();
             let (top, bottom) = (py(&y, edge(bucket)), py(&y, edge(bucket.saturating_sub(1))));
-            let _ = write!(
-                out,
-                "<rect x=\"{:.1}\" y=\"{top:.1}\" width=\"{:.1}\" height=\"{:.1}\" fill=\"#0072b2\" fill-opacity=\"{:.2}\"><title>{:.0} s, up to {:.3} ms: {count}</title></rect>",
-                px(&x, from),
-                (px(&x, to) - px(&x, from)).max(0.5),
-                (bottom - top).max(0.5),
-                0.08 + 0.92 * strength,
-                to,
-                edge(bucket)
-            );
+            cells.push(HeatCell {
+                x: px(&x, from),
+                y: top,
+                width: (px(&x, to) - px(&x, from)).max(0.5),
+                height: (bottom - top).max(0.5),
+                opacity: 0.08 + 0.92 * strength,
+                title: format!("{to:.0} s, up to {:.3} ms: {count}", edge(bucket)),
+            });
         }
     }
-    out + "</svg><p class=\"legend\">" + &shade_legend(chart) + "</p>"
+    frame(chart, &x, &y, cells.into_iter().map(Html::of).collect(), &[])
 }
 
 #[cfg(test)]
@@ -482,10 +431,12 @@ mod tests {
         let chart = Chart::new("<a & b>", "s", "ms");
         let svg = lines(&chart, &[Line::new("<x>", points)]);
         assert!(
-            svg.contains("&lt;a &amp; b&gt;") && svg.contains("&lt;x&gt;") && !svg.contains("<x>")
+            svg.contains("&#60;a &#38; b&#62;")
+                && svg.contains("&#60;x&#62;")
+                && !svg.contains("<x>")
         );
         // An empty chart must still render.
         assert!(lines(&chart, &[Line::new("", vec![])]).contains("</svg>"));
-        assert_eq!(heat(&chart, &[1.0], &[]), "");
+        assert!(heat(&chart, &[1.0], &[]).is_empty());
     }
 }

@@ -1,7 +1,11 @@
 //! The parts that all HTML reports share. A page is one file that opens offline and prints.
+//!
+//! The askama templates in `loadgen/templates` escape every value that is not `Html`.
 
-use super::charts::escape;
-use std::fmt::Write as _;
+use askama::Template;
+use askama::filters::HtmlSafe;
+use std::fmt;
+use std::ops::{Add, AddAssign, Deref};
 
 const STYLE: &str = "\
 :root{color-scheme:light dark;--ink:#1b1f24;--soft:#5b6570;--rule:#d8dee4;--back:#fff;--tint:#f5f7f9}\
@@ -29,50 +33,134 @@ h1{font-size:1.25em}th,td{padding:.25em .35em}.latency :is(th,td):is(:nth-child(
 @media print{:root{color-scheme:light;--ink:#000;--soft:#444;--rule:#ccc;--back:#fff;--tint:#f5f7f9}body{max-width:none;margin:0}h2{break-after:avoid}\
 thead{display:table-header-group}tr{break-inside:avoid}details::details-content{content-visibility:visible;display:block}details.data{display:none}.scroll{overflow:visible}}";
 
-/// Wraps `body` in a complete HTML page.
-pub(crate) fn page(title: &str, body: &str) -> String {
-    styled_page(title, "", body)
+/// Markup in which all text is escaped.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Html(String);
+
+impl Html {
+    pub(crate) fn of(template: impl Template) -> Self {
+        Self(template.render().expect("the templates only write to a string"))
+    }
+
+    pub(crate) fn text(text: &str) -> Self {
+        #[derive(Template)]
+        #[template(ext = "html", source = "{{ text }}")]
+        struct Text<'t> {
+            text: &'t str,
+        }
+        Self::of(Text { text })
+    }
+
+    /// Markup that its caller has joined from literal tags and `Html::text`.
+    pub(super) fn joined(markup: String) -> Self {
+        Self(markup)
+    }
 }
 
-/// Wraps `body` in a complete HTML page with additional CSS.
-pub(crate) fn styled_page(title: &str, style: &str, body: &str) -> String {
-    format!(
-        "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width,initial-scale=1\"><title>{}</title><style>{STYLE}{style}</style></head><body>{body}</body></html>\n",
-        escape(title)
-    )
+impl HtmlSafe for Html {}
+
+impl fmt::Display for Html {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.0)
+    }
+}
+
+impl Deref for Html {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Add for Html {
+    type Output = Self;
+
+    fn add(self, next: Self) -> Self {
+        Self(self.0 + &next.0)
+    }
+}
+
+impl AddAssign for Html {
+    fn add_assign(&mut self, next: Self) {
+        self.0 += &next.0;
+    }
+}
+
+impl FromIterator<Self> for Html {
+    fn from_iter<I: IntoIterator<Item = Self>>(parts: I) -> Self {
+        parts.into_iter().fold(Self::default(), Add::add)
+    }
+}
+
+/// Wraps `body` in a complete HTML page, with the additional CSS `style`.
+pub(crate) fn page(title: &str, style: &'static str, body: impl Template) -> Html {
+    #[derive(Template)]
+    #[template(path = "page.html")]
+    struct Page<'p> {
+        title: &'p str,
+        styles: [&'static str; 2],
+        body: Html,
+    }
+    Html::of(Page { title, styles: [STYLE, style], body: Html::of(body) })
+}
+
+/// The page of an experiment that has one table.
+#[derive(Template)]
+#[template(path = "table_page.html")]
+pub(crate) struct TablePage<'t> {
+    pub(crate) heading: &'t str,
+    pub(crate) lead: &'t str,
+    pub(crate) table: Html,
+    /// The paragraph below the table.
+    pub(crate) explanation: &'t str,
+    pub(crate) notes: Html,
+    pub(crate) charts: Html,
 }
 
 /// Renders a table with the column headings `head`.
-pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
-    let mut out = "<div class=\"scroll\"><table><thead><tr>".to_owned();
-    head.iter().for_each(|cell| out += &format!("<th scope=\"col\">{}</th>", escape(cell)));
-    out += "</tr></thead><tbody>";
-    for row in rows {
-        out += "<tr>";
-        row.iter().for_each(|cell| out += &format!("<td>{}</td>", escape(cell)));
-        out += "</tr>";
+pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> Html {
+    #[derive(Template)]
+    #[template(path = "table.html")]
+    struct Table<'t> {
+        head: &'t [&'t str],
+        rows: &'t [Vec<String>],
     }
-    out + "</tbody></table></div>"
+    Html::of(Table { head, rows })
 }
 
 /// Renders a bulleted list.
-pub(crate) fn list(items: &[String]) -> String {
-    let items: String = items.iter().map(|item| format!("<li>{}</li>", escape(item))).collect();
-    format!("<ul>{items}</ul>")
+pub(crate) fn list(items: &[String]) -> Html {
+    #[derive(Template)]
+    #[template(
+        ext = "html",
+        source = "<ul>{% for item in items %}<li>{{ item }}</li>{% endfor %}</ul>"
+    )]
+    struct List<'l> {
+        items: &'l [String],
+    }
+    Html::of(List { items })
 }
 
 /// Renders the headline figures, given as (name, value).
-pub(crate) fn cards(cards: &[(&str, String)]) -> String {
-    let mut out = "<div class=\"cards\">".to_owned();
-    for (name, value) in cards {
-        let _ = write!(out, "<div><b>{}</b><span>{}</span></div>", escape(value), escape(name));
+pub(crate) fn cards(cards: &[(&str, String)]) -> Html {
+    #[derive(Template)]
+    #[template(path = "cards.html")]
+    struct Cards<'c> {
+        cards: &'c [(&'c str, String)],
     }
-    out + "</div>"
+    Html::of(Cards { cards })
 }
 
 /// Renders a verdict in a box, which is green if `good`.
-pub(crate) fn verdict(good: bool, text: &str) -> String {
-    format!("<p class=\"verdict {}\">{}</p>", if good { "good" } else { "bad" }, escape(text))
+pub(crate) fn verdict(good: bool, text: &str) -> Html {
+    #[derive(Template)]
+    #[template(ext = "html", source = r#"<p class="verdict {{ class }}">{{ text }}</p>"#)]
+    struct Verdict<'v> {
+        class: &'static str,
+        text: &'v str,
+    }
+    Html::of(Verdict { class: if good { "good" } else { "bad" }, text })
 }
 
 /// Formats a timestamp as date and time in UTC.

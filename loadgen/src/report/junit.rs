@@ -3,7 +3,7 @@
 //! Every suite also has the cases `run` and `verification`, so a run that exits with a code other
 //! than 0 never looks green, whatever its objectives say.
 
-use super::{charts, summary};
+use super::summary;
 use crate::exit::{ExitStatus, Failure};
 use crate::redaction;
 use crate::verdict::result::{Objective, Outcome, RunResult};
@@ -168,7 +168,7 @@ fn objective(objective: &Objective) -> Case {
 /// Escapes text for XML. Control characters and the noncharacters U+FFFE and U+FFFF are replaced,
 /// because XML 1.0 forbids them even as character references.
 fn escape(text: &str) -> String {
-    charts::escape(&printable(text)).replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}")
+    quick_xml::escape::escape(printable(text)).replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}")
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! `loadgen report A B`: overlays the charts of several runs.
 
-use super::charts::{Chart, Line, Scale, escape, lines};
-use super::{html, summary};
+use super::charts::{Chart, Line, Scale, lines};
+use super::html::{self, Html};
+use super::summary;
 use crate::exit::{ExitStatus, Failure};
 use crate::numbers::figure;
 use crate::report::experiment::caveats;
@@ -9,12 +10,23 @@ use crate::report::experiment::measures::Measure;
 use crate::report::output::Output;
 use crate::terminal::print_line;
 use crate::verdict::result::{RunResult, Sample};
+use askama::Template;
 use std::path::{Path, PathBuf};
 
 /// A run's result, with its label in the report.
 pub(crate) struct NamedRun {
     pub(crate) name: String,
     pub(crate) result: RunResult,
+}
+
+#[derive(Template)]
+#[template(path = "overlay.html")]
+struct Overlay<'o> {
+    /// The name and the description of each run.
+    runs: Vec<(&'o str, String)>,
+    table: Html,
+    notes: Html,
+    charts: Html,
 }
 
 /// Writes a report that overlays several runs to a separate directory.
@@ -25,16 +37,13 @@ pub(crate) fn overlay(dirs: &[PathBuf], output: Option<&Path>) -> Result<ExitSta
         runs.push(NamedRun { name: dir.display().to_string(), result });
     }
     let output = Output::create(output, "report")?;
-    let body = format!(
-        "<h1>{} runs</h1>{}{}{}{}<p>One run is one sample. Use loadgen compare to test whether two \
-         systems differ.</p>",
-        runs.len(),
-        runs.iter().map(description).collect::<String>(),
-        html::table(&HEAD, &runs.iter().map(row).collect::<Vec<_>>()),
-        html::list(&notes(&runs)),
-        overlay_charts(&runs)
-    );
-    output.write("report.html", &html::page("loadgen: overlay of runs", &body))?;
+    let body = Overlay {
+        runs: runs.iter().map(|run| (&*run.name, description(&run.result))).collect(),
+        table: html::table(&HEAD, &runs.iter().map(row).collect::<Vec<_>>()),
+        notes: html::list(&notes(&runs)),
+        charts: overlay_charts(&runs),
+    };
+    output.write("report.html", &html::page("loadgen: overlay of runs", "", body))?;
     print_line(&format!("report: {}/report.html", output.dir().display()));
     Ok(ExitStatus::Success)
 }
@@ -46,7 +55,7 @@ fn notes(runs: &[NamedRun]) -> Vec<String> {
 }
 
 /// Draws the latency curves and timelines of several runs in shared charts.
-pub(crate) fn overlay_charts(runs: &[NamedRun]) -> String {
+pub(crate) fn overlay_charts(runs: &[NamedRun]) -> Html {
     let of = |title, y, x_scale, points: &dyn Fn(&RunResult) -> Vec<(f64, f64)>| {
         let mut chart = Chart::new(
             title,
@@ -78,7 +87,8 @@ pub(crate) fn overlay_charts(runs: &[NamedRun]) -> String {
             &second(|s| Some(s.acked_per_s)),
         ),
     ]
-    .concat()
+    .into_iter()
+    .collect()
 }
 
 const HEAD: [&str; 8] = [
@@ -108,15 +118,14 @@ fn row(run: &NamedRun) -> Vec<String> {
 }
 
 /// The cluster, load, faults and date of a run.
-fn description(NamedRun { name, result }: &NamedRun) -> String {
+fn description(result: &RunResult) -> String {
     let faults = summary::faults_in_brief(result).map(|faults| format!("; {faults}"));
-    let text = format!(
+    format!(
         "{}; {}{}; {} UTC, commit {}",
         summary::cluster(result),
         summary::load_line(result),
         faults.unwrap_or_default(),
         html::date_of(result.started_unix_ms),
         result.commit.as_deref().unwrap_or("unknown")
-    );
-    format!("<p class=\"lead\"><b>{}</b>: {}</p>", escape(name), escape(&text))
+    )
 }

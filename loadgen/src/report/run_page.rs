@@ -1,13 +1,13 @@
 //! The HTML report of one run.
 
-use super::charts::{Chart, Line, Scale, escape, heat, lines};
-use super::html::{cards, date_of, page, table, verdict};
+use super::charts::{Chart, Line, Scale, heat, lines};
+use super::html::{Html, cards, date_of, page, table, verdict};
 use super::summary;
 use super::text::{anomaly_line, cluster_line, reread_and_transactions};
 use crate::histogram::PERCENTILES;
 use crate::numbers::{figure, or_dash, records, thousands};
 use crate::verdict::result::{LatencyFound, Outcome, RunResult, Sample, StageFound};
-use std::fmt::Write as _;
+use askama::Template;
 
 fn series(result: &RunResult, of: impl Fn(&Sample) -> Option<f64>) -> Vec<(f64, f64)> {
     result.series.iter().filter_map(|sample| Some((sample.at_s, of(sample)?))).collect()
@@ -30,45 +30,95 @@ fn timeline<'c>(result: &RunResult, title: &'c str, y: &'c str) -> Chart<'c> {
     chart
 }
 
-pub(crate) fn of_run(result: &RunResult) -> String {
-    let mut body = format!("<h1>{}</h1>", escape(&summary::cluster(result)));
-    body += &first_screen(result);
-    body += &watched_group(result).unwrap_or_default();
-    for section in [latency, throughput, lag, resources, verification, partitions, about] {
-        section(result, &mut body);
-    }
-    page(&summary::title(result), &body)
+#[derive(Template)]
+#[template(path = "run/page.html")]
+struct RunPage<'r> {
+    result: &'r RunResult,
+    cluster: String,
+    first_screen: Html,
+    /// The name and the chart of the group that `--watch-group` names.
+    watched_group: Option<(&'r str, Html)>,
+    latency_table: Html,
+    latency_charts: Html,
+    stages: Option<Html>,
+    throughput: Html,
+    lag: Option<Html>,
+    resources: Html,
+    verification: Html,
+    /// The longest consumer pause and the median, in ms.
+    pauses: [String; 2],
+    remarks: Vec<String>,
+    problems: Vec<String>,
+    batches: String,
+    partitions: Html,
+    environment: Html,
+    options: Html,
+    topic_settings: Html,
+}
+
+pub(crate) fn of_run(result: &RunResult) -> Html {
+    let options = result.options.keys().map(|name| (name.clone(), result.option(name)));
+    let body = RunPage {
+        result,
+        cluster: summary::cluster(result),
+        first_screen: first_screen(result),
+        watched_group: watched_group(result),
+        latency_table: latency(result),
+        latency_charts: latency_charts(result),
+        stages: stages(result),
+        throughput: throughput(result),
+        lag: (!result.lag.groups.is_empty()).then(|| lag(result)),
+        resources: resources(result),
+        verification: verification(result),
+        pauses: summary::pauses_ms(result),
+        remarks: Vec::from_iter(reread_and_transactions(result)),
+        problems: problems(result),
+        batches: batches(result),
+        partitions: partitions(result),
+        environment: environment(result),
+        options: pairs(options),
+        topic_settings: pairs(result.topic_settings.clone()),
+    };
+    page(&summary::title(result), "", body)
+}
+
+fn pairs(pairs: impl IntoIterator<Item = (impl Into<String>, String)>) -> Html {
+    let rows = pairs.into_iter().map(|(name, value)| vec![name.into(), value]);
+    table(&["", ""], &Vec::from_iter(rows))
 }
 
 /// The load, the verdict, the faults, the findings and the main figures.
-pub(super) fn first_screen(result: &RunResult) -> String {
-    let mut out = format!(
-        "<p>{}</p><p class=\"lead\">{} UTC, {:.1} s measured, run {}, commit {}</p>",
-        escape(&summary::load_line(result)),
-        date_of(result.started_unix_ms),
-        result.measured_s,
-        escape(&result.run),
-        escape(result.commit.as_deref().unwrap_or("unknown")),
-    );
-    let class = if result.outcome() == Outcome::Passed { "good" } else { "bad" };
-    let conclusion = escape(summary::verdict(result));
-    let _ = write!(out, "<div class=\"verdict {class}\"><b>Result: {conclusion}</b>");
-    for finding in summary::findings(result) {
-        let _ = write!(out, "<br>{}", escape(&finding.text));
+pub(super) fn first_screen(result: &RunResult) -> Html {
+    #[derive(Template)]
+    #[template(path = "run/first_screen.html")]
+    struct FirstScreen<'f> {
+        result: &'f RunResult,
+        load: String,
+        date: String,
+        has_passed: bool,
+        conclusion: &'f str,
+        findings: Vec<String>,
+        faults: Vec<String>,
+        objectives: Html,
+        figures: Html,
     }
-    out += "</div>";
-    let faults: Vec<_> =
-        summary::first_fault_lines(result).iter().map(|line| escape(line)).collect();
-    if !faults.is_empty() {
-        let _ = write!(out, "<p class=\"verdict neutral\">{}</p>", faults.join("<br>"));
-    }
-    for objective in &result.objectives {
-        out += &verdict(objective.outcome == "PASS", &summary::objective_line(objective));
-    }
-    format!("{out}<div class=\"figures\">{}</div>", main_figures(result))
+    let objectives = result.objectives.iter();
+    Html::of(FirstScreen {
+        result,
+        load: summary::load_line(result),
+        date: date_of(result.started_unix_ms),
+        has_passed: result.outcome() == Outcome::Passed,
+        conclusion: summary::verdict(result),
+        findings: summary::findings(result).into_iter().map(|finding| finding.text).collect(),
+        faults: summary::first_fault_lines(result),
+        objectives: objectives
+            .map(|one| verdict(one.outcome == "PASS", &summary::objective_line(one)))
+            .collect(),
+        figures: main_figures(result),
+    })
 }
 
-fn main_figures(result: &RunResult) -> String {
+fn main_figures(result: &RunResult) -> Html {
     let latency = &result.latency;
     let p99 = |found: &LatencyFound| format!("{} ms", found.show(found.p99_ms));
     cards(&[
@@ -84,19 +134,14 @@ fn main_figures(result: &RunResult) -> String {
     ])
 }
 
-fn watched_group(result: &RunResult) -> Option<String> {
+fn watched_group(result: &RunResult) -> Option<(&str, Html)> {
     let group = result.watched_group.as_ref()?;
     let mut chart = timeline(result, "Lag by committed offsets, summed over partitions", "records");
     chart.x_range = Some((group.points.first()?.0.min(chart.x_range?.0), group.points.last()?.0));
-    Some(format!(
-        "<h2>Lag of group {}</h2>{}<p class=\"lead\">The lag drops at each commit. The group keeps \
-         up if the low points do not rise. The other sections describe loadgen's own clients.</p>",
-        escape(&group.name),
-        lines(&chart, &[Line::new(group.name.clone(), group.points.clone())])
-    ))
+    Some((&group.name, lines(&chart, &[Line::new(group.name.clone(), group.points.clone())])))
 }
 
-fn latency(result: &RunResult, body: &mut String) {
+fn latency(result: &RunResult) -> Html {
     let (latency, has_acks) = (&result.latency, result.option("acks") != "0");
     let rows: Vec<Vec<String>> = [
         ("produce", &latency.produce, has_acks),
@@ -113,21 +158,20 @@ fn latency(result: &RunResult, body: &mut String) {
     .filter(|(.., shown)| *shown)
     .map(|(name, found, _)| latency_row(name, found))
     .collect();
-    *body += "<h2 id=\"histogram\">Latency</h2>";
-    *body += &latency_table(&rows);
-    *body += "<p class=\"lead\">Produce and end-to-end latency run from the scheduled send time to the \
-        acknowledgement and to the receipt. Client queue runs from a batch's first record to its \
-        request, and service time from the request to its response.</p>";
-    *body += &percentile_chart(result);
-    for (title, columns) in [
+    latency_table(&rows)
+}
+
+fn latency_charts(result: &RunResult) -> Html {
+    let heat_maps = [
         ("End-to-end latency (darker: more records)", &result.heat.end_to_end),
         ("Produce latency (darker: more records)", &result.heat.produce),
-    ] {
-        *body += &heat(&timeline(result, title, "ms (log)"), &result.heat.edges_ms, columns);
-    }
+    ]
+    .map(|(title, columns)| {
+        heat(&timeline(result, title, "ms (log)"), &result.heat.edges_ms, columns)
+    });
     let mut chart = timeline(result, "Latency per second", "ms (log)");
     chart.y_scale = Scale::Log;
-    *body += &lines(
+    let per_second = lines(
         &chart,
         &[
             Line::new("end-to-end p50", series(result, |s| s.e2e_p50_ms)),
@@ -136,12 +180,20 @@ fn latency(result: &RunResult, body: &mut String) {
             Line::new("produce p99", series(result, |s| s.produce_p99_ms)),
         ],
     );
-    stages(result, body);
+    percentile_chart(result) + Html::from_iter(heat_maps) + per_second
 }
 
 /// Draws the chart of latency by percentile. The latency axis starts at the power of ten below the
 /// lowest median, so that most of the chart's height shows the tail latencies.
-pub(super) fn percentile_chart(result: &RunResult) -> String {
+pub(super) fn percentile_chart(result: &RunResult) -> Html {
+    #[derive(Template)]
+    #[template(
+        ext = "html",
+        source = r#"<p class="lead">The chart and its data omit values below {{ floor_ms }} ms.</p>"#
+    )]
+    struct Omitted {
+        floor_ms: f64,
+    }
     let latency = &result.latency;
     let medians = [&latency.end_to_end, &latency.produce, &latency.service].map(|of| of.p50_ms);
     let lowest = medians.into_iter().flatten().reduce(f64::min);
@@ -160,30 +212,26 @@ pub(super) fn percentile_chart(result: &RunResult) -> String {
     }
     let mut chart = Chart::new("Latency by percentile", "percentile", "ms (log)");
     (chart.x_scale, chart.y_scale) = (Scale::Percentile, Scale::Log);
-    let omitted =
-        format!("<p class=\"lead\">The chart and its data omit values below {floor_ms} ms.</p>");
-    lines(&chart, &drawn) + if floor_ms > 0.0 && !drawn.is_empty() { &omitted } else { "" }
+    let omitted = (floor_ms > 0.0 && !drawn.is_empty()).then(|| Html::of(Omitted { floor_ms }));
+    lines(&chart, &drawn) + omitted.unwrap_or_default()
 }
 
-fn throughput(result: &RunResult, body: &mut String) {
-    *body += "<h2>Throughput</h2>";
-    *body += &lines(
+fn throughput(result: &RunResult) -> Html {
+    lines(
         &timeline(result, "Records per second", "records/s"),
         &[
             Line::new("acknowledged", series(result, |s| Some(s.acked_per_s))),
             Line::new("consumed, all groups", series(result, |s| Some(s.consumed_per_s))),
             Line::new("scheduled", series(result, |s| s.planned_per_s)).dashed(),
         ],
-    );
+    )
 }
 
-/// Renders the HTML table of latency percentiles. On a phone, its CSS class `latency` keeps only
-/// the columns p50, p99, p99.9 and max.
-fn latency_table(rows: &[Vec<String>]) -> String {
+fn latency_table(rows: &[Vec<String>]) -> Html {
     let mut head = vec!["ms"];
     head.extend(PERCENTILES.iter().map(|(name, _)| *name));
     head.extend(["max", "n"]);
-    format!("<div class=\"latency\">{}</div>", table(&head, rows))
+    table(&head, rows)
 }
 
 /// Formats one row of a latency table.
@@ -195,19 +243,13 @@ fn latency_row(name: &str, found: &LatencyFound) -> Vec<String> {
     row
 }
 
-fn stages(result: &RunResult, body: &mut String) {
-    if result.broker_stages.is_empty() {
-        return;
-    }
+fn stages(result: &RunResult) -> Option<Html> {
     let row = |stage: &StageFound| latency_row(&stage.stage, &stage.latency);
     let rows: Vec<_> = result.broker_stages.iter().map(row).collect();
-    *body += "<h3>Broker request stages</h3>";
-    *body += &latency_table(&rows);
-    *body += "<p class=\"lead\">These values come from the broker's histograms and are accurate to 20%. \
-        The produce stage covers a whole request; send includes waiting for the client to read.</p>";
+    (!rows.is_empty()).then(|| latency_table(&rows))
 }
 
-fn worst_partitions(result: &RunResult, body: &mut String) {
+fn worst_partitions(result: &RunResult) -> Option<Html> {
     let worst: Vec<Line> = result
         .lag
         .worst
@@ -219,16 +261,11 @@ fn worst_partitions(result: &RunResult, body: &mut String) {
             )
         })
         .collect();
-    if result.partitions.len() > 1 && !worst.is_empty() {
-        *body += &lines(&timeline(result, "Partitions with the highest lag", "records"), &worst);
-    }
+    let chart = timeline(result, "Partitions with the highest lag", "records");
+    (result.partitions.len() > 1 && !worst.is_empty()).then(|| lines(&chart, &worst))
 }
 
-fn lag(result: &RunResult, body: &mut String) {
-    if result.lag.groups.is_empty() {
-        return;
-    }
-    *body += "<h2>Consumer lag</h2>";
+fn lag(result: &RunResult) -> Html {
     let (mut drawn, mut committed) = (Vec::new(), Vec::new());
     for group in 0..result.lag.groups.len().min(4) {
         let of = |s: &Sample| s.lag_records.get(group).map(|lag| *lag as f64);
@@ -238,11 +275,12 @@ fn lag(result: &RunResult, body: &mut String) {
         };
         committed.push(Line::new(format!("group {group}"), series(result, of)).dashed());
     }
-    *body += &lines(&timeline(result, "Lag in records, summed over partitions", "records"), &drawn);
-    worst_partitions(result, body);
+    let mut charts =
+        vec![lines(&timeline(result, "Lag in records, summed over partitions", "records"), &drawn)];
+    charts.extend(worst_partitions(result));
     // The records of one commit interval would flatten the lag on a shared axis.
     if committed.iter().any(|line| !line.points.is_empty()) {
-        *body += &lines(&timeline(result, "Committed lag", "records"), &committed);
+        charts.push(lines(&timeline(result, "Committed lag", "records"), &committed));
     }
     let rows: Vec<Vec<String>> = result
         .lag
@@ -263,38 +301,31 @@ fn lag(result: &RunResult, body: &mut String) {
             ]
         })
         .collect();
-    *body += &table(
-        &[
-            "group",
-            "max",
-            "mean",
-            "max per partition",
-            "max ms",
-            "max committed lag",
-            "records/s [95 %]",
-            "trend",
-        ],
-        &rows,
-    );
-    let _ = write!(
-        *body,
-        "<p class=\"lead\">Lag is sampled every {} s. Log end offsets are read last, so lag is never \
-         underestimated. Committed lag mostly reflects the commit interval. All samples are in lag.csv.</p>",
-        result.lag.interval_s
-    );
+    Html::from_iter(charts)
+        + table(
+            &[
+                "group",
+                "max",
+                "mean",
+                "max per partition",
+                "max ms",
+                "max committed lag",
+                "records/s [95 %]",
+                "trend",
+            ],
+            &rows,
+        )
 }
 
-fn resources(result: &RunResult, body: &mut String) {
-    *body += "<h2>CPU and memory</h2>";
+fn resources(result: &RunResult) -> Html {
     let mut drawn = vec![Line::new("loadgen", series(result, |s| Some(s.loadgen_cores)))];
+    let mut memory = Html::default();
     if result.resources.broker.is_some() {
         drawn.insert(0, Line::new("broker", series(result, |s| s.broker_cores)));
-        *body += &lines(&timeline(result, "Cores in use", "cores"), &drawn);
-        let memory = series(result, |s| s.broker_resident_bytes.map(|bytes| bytes as f64 / 1e6));
-        *body += &lines(&timeline(result, "Broker memory", "MB"), &[Line::new("resident", memory)]);
-    } else {
-        *body += &lines(&timeline(result, "Cores in use", "cores"), &drawn);
+        let mb = series(result, |s| s.broker_resident_bytes.map(|bytes| bytes as f64 / 1e6));
+        memory = lines(&timeline(result, "Broker memory", "MB"), &[Line::new("resident", mb)]);
     }
+    let charts = lines(&timeline(result, "Cores in use", "cores"), &drawn) + memory;
     let row = |name: &str, used: &crate::verdict::result::ProcessUsed| {
         vec![
             name.to_owned(),
@@ -311,24 +342,24 @@ fn resources(result: &RunResult, body: &mut String) {
     if let Some(used) = &result.resources.broker {
         rows.insert(0, row("broker", used));
     }
-    *body += &table(
-        &[
-            "",
-            "CPU s",
-            "user",
-            "system",
-            "CPU s/GB",
-            "CPU s/million records",
-            "peak MB",
-            "MB written",
-        ],
-        &rows,
-    );
+    charts
+        + table(
+            &[
+                "",
+                "CPU s",
+                "user",
+                "system",
+                "CPU s/GB",
+                "CPU s/million records",
+                "peak MB",
+                "MB written",
+            ],
+            &rows,
+        )
 }
 
-fn verification(result: &RunResult, body: &mut String) {
+fn verification(result: &RunResult) -> Html {
     let verified = &result.verification;
-    *body += "<h2>Verification</h2>";
     let lost = ("lost (acknowledged, but no longer stored)", summary::lost(result));
     let by_consumers = [
         ("not verified", verified.not_verified.values().sum()),
@@ -353,50 +384,29 @@ fn verification(result: &RunResult, body: &mut String) {
         .chain([("scheduled but never sent", Some(result.unsent_records))])
         .map(|(name, count)| vec![name.to_owned(), or_dash(count, |count| thousands(count as f64))])
         .collect();
-    *body += &table(&["", "records"], &rows);
-    if !result.lag.groups.is_empty() {
-        let [longest, median] = summary::pauses_ms(result);
-        let _ = write!(
-            *body,
-            "<p>The longest consumer pause was {longest} ms; the median over all consumers was {median} ms.</p>"
-        );
-    }
-    for message in reread_and_transactions(result) {
-        let _ = write!(*body, "<p>{}</p>", escape(&message));
-    }
-    if !verified.complete {
-        *body += &verdict(
-            false,
-            "Verification is incomplete: records that were not consumed may still be stored.",
-        );
-    }
-    let mut items = String::new();
-    for message in summary::fault_lines(result) {
-        items += &format!("<li>{}</li>", escape(&message));
-    }
-    for anomaly in verified.anomalies.iter().take(200) {
-        items += &format!("<li>{}</li>", escape(&anomaly_line(anomaly)));
-    }
-    for (kind, count) in &result.errors {
-        items += &format!("<li>error {}: {count}</li>", escape(kind));
-    }
-    if !items.is_empty() {
-        let _ = write!(*body, "<ul>{items}</ul>");
-    }
+    table(&["", "records"], &rows)
 }
 
-fn partitions(result: &RunResult, body: &mut String) {
+/// The faults, the first anomalies and the errors.
+fn problems(result: &RunResult) -> Vec<String> {
+    let anomalies = result.verification.anomalies.iter().take(200).map(anomaly_line);
+    let errors = result.errors.iter().map(|(kind, count)| format!("error {kind}: {count}"));
+    summary::fault_lines(result).into_iter().chain(anomalies).chain(errors).collect()
+}
+
+fn batches(result: &RunResult) -> String {
     let batches = &result.batches;
     let [per_batch, bytes, per_request, ratio] = summary::batch_averages(result);
-    *body += "<h2>Batches and partitions</h2>";
-    let _ = write!(
-        *body,
-        "<p>{per_batch} records and {bytes} B per batch, {per_request} batches per request, {} requests, \
-         {} fetches, compression ratio {ratio}, {} batches retried.</p>",
+    format!(
+        "{per_batch} records and {bytes} B per batch, {per_request} batches per request, {} requests, \
+         {} fetches, compression ratio {ratio}, {} batches retried.",
         thousands(batches.requests as f64),
         thousands(batches.fetches as f64),
         batches.retries
-    );
+    )
+}
+
+fn partitions(result: &RunResult) -> Html {
     let rows: Vec<Vec<String>> = result
         .partitions
         .iter()
@@ -411,21 +421,12 @@ fn partitions(result: &RunResult, body: &mut String) {
             ]
         })
         .collect();
-    let _ = write!(
-        *body,
-        "<details><summary>{} partitions</summary>{}</details>",
-        result.partitions.len(),
-        table(
-            &["topic", "partition", "leader", "acknowledged, including warm-up", "max lag"],
-            &rows
-        )
-    );
+    table(&["topic", "partition", "leader", "acknowledged, including warm-up", "max lag"], &rows)
 }
 
-fn about(result: &RunResult, body: &mut String) {
+fn environment(result: &RunResult) -> Html {
     let machine = &result.environment;
-    *body += "<h2>Environment and configuration</h2>";
-    let rows: Vec<Vec<String>> = [
+    pairs([
         ("processor", format!("{} x {} ({})", machine.cores, machine.cpu, machine.machine)),
         ("memory", format!("{:.1} GB", machine.memory_bytes as f64 / 1e9)),
         ("kernel", machine.kernel.clone()),
@@ -441,39 +442,7 @@ fn about(result: &RunResult, body: &mut String) {
         ("cluster", cluster_line(result)),
         ("identification", result.cluster.identification.clone().unwrap_or_else(|| "-".to_owned())),
         ("seed", result.seed.to_string()),
-    ]
-    .into_iter()
-    .map(|(name, value)| vec![name.to_owned(), value])
-    .collect();
-    *body += &table(&["", ""], &rows);
-    let _ = write!(*body, "<pre>{}</pre>", escape(&result.command.join(" ")));
-    let pairs = |pairs: Vec<(String, String)>| {
-        let rows: Vec<Vec<String>> = pairs.into_iter().map(|(a, b)| vec![a, b]).collect();
-        table(&["", ""], &rows)
-    };
-    let options = result.options.keys().map(|name| (name.clone(), result.option(name))).collect();
-    let _ = write!(*body, "<details><summary>all options</summary>{}</details>", pairs(options));
-    let settings = result.topic_settings.clone().into_iter().collect();
-    let _ = write!(
-        *body,
-        "<details><summary>topic configuration</summary>{}</details>",
-        pairs(settings)
-    );
-    *body += "<h2>How to read this report</h2><ul>";
-    for note in &result.notes {
-        let _ = write!(*body, "<li>{}</li>", escape(note));
-    }
-    *body += "<li>Latency is measured from each record's scheduled send time, so a stall counts for every \
-        record that it delayed (no coordinated omission).</li><li>Every record is timed. Histograms \
-        are accurate to 0.1 % from 1 ns to 1 h. A percentile is omitted if fewer than 10 records \
-        exceed it.</li><li>\">=\" marks a lower bound, caused by records that failed or were never \
-        sent.</li><li>Goodput is the rate of acknowledgements, capped at the scheduled rate. \
-        Backpressure is the time that records waited for producer buffer space. Drain time runs from \
-        the last record until every group has caught up. Committed lag is the log end offset minus \
-        the committed offset.</li><li>One run is one sample. Use loadgen compare to test whether two \
-        systems differ.</li></ul><footer>The raw data is in this directory: result.json (described \
-        by loadgen schema), produce.hlog and end_to_end.hlog (HdrHistogram logs), lag.csv, and \
-        scenario.toml, which repeats the run.</footer>";
+    ])
 }
 
 #[cfg(test)]

@@ -5,11 +5,13 @@ use crate::exit::Failure;
 use crate::numbers::{counted, thousands};
 use crate::options::args::Args;
 use crate::redaction;
-use crate::report::charts::{Chart, Line, Scale, escape, lines};
+use crate::report::charts::{Chart, Line, Scale, lines};
+use crate::report::html::{self, Html};
 use crate::report::output::{Output, pretty, show};
-use crate::report::{html, markdown, summary};
+use crate::report::{markdown, summary};
 use crate::run::environment;
 use crate::verdict::result::{Limit, RunResult};
+use askama::Template;
 use model::text::printable;
 
 const COLUMNS: [&str; 9] = [
@@ -55,7 +57,7 @@ impl Report<'_> {
         });
         output.write("search.json", &pretty(&json))?;
         let conclusion = self.conclusion();
-        output.write("report.html", &html::page("loadgen search", &self.page(&conclusion)))?;
+        output.write("report.html", &html::page("loadgen search", "", self.page(&conclusion)))?;
         let (lead, table) =
             (markdown::escape(&conclusion), markdown::table(&COLUMNS, &self.rows()));
         let mut text = format!("### loadgen search\n\n{lead}\n\n{table}\n");
@@ -146,7 +148,7 @@ impl Report<'_> {
     }
 
     /// Charts a figure of each trial over its rate.
-    fn chart(&self, title: &str, unit: &str, figure: fn(&Trial) -> Option<f64>) -> String {
+    fn chart(&self, title: &str, unit: &str, figure: fn(&Trial) -> Option<f64>) -> Html {
         use TrialOutcome::{Fail, Invalid, Pass, TooFew, Unknown};
         let mut chart = Chart::new(title, "records/s offered (log)", unit);
         (chart.x_scale, chart.y_scale) = (Scale::Log, Scale::Log);
@@ -162,7 +164,7 @@ impl Report<'_> {
         lines(&chart, &drawn)
     }
 
-    fn page(&self, conclusion: &str) -> String {
+    fn page(&self, conclusion: &str) -> Page<'_> {
         let shares = self.confirmed.map_or_else(Vec::new, |rate| {
             vec![
                 ("records/s sustained", thousands(rate)),
@@ -170,30 +172,35 @@ impl Report<'_> {
                 ("half of the sustained rate", thousands(rate * 0.5)),
             ]
         });
-        let mut body = format!(
-            "<h1>loadgen search</h1><p class=\"lead\">objective: {}; lag not growing; no data \
-             loss</p><p class=\"lead\">load: {}</p>{}{}",
-            escape(&self.goal()),
-            escape(&self.results.last().map(summary::load_line).unwrap_or_default()),
-            html::verdict(self.confirmed.is_some(), conclusion),
-            html::cards(&shares),
-        );
-        if self.options.watch_group.is_some() {
-            let lag = |trial: &Trial| Some(trial.watched_group.as_ref()?.max_records? as f64);
-            body += &self.chart("Highest lag of the watched group", "records (log)", lag);
-        }
+        let lag = |trial: &Trial| Some(trial.watched_group.as_ref()?.max_records? as f64);
+        let lag = self
+            .options
+            .watch_group
+            .is_some()
+            .then(|| self.chart("Highest lag of the watched group", "records (log)", lag));
         let p99 = |trial: &Trial| trial.end_to_end_p99_ms.or(trial.produce_p99_ms);
-        body += &self.chart("Latency by offered rate", "p99 ms (log)", p99);
-        body += &html::table(&COLUMNS, &self.rows());
-        body += "<p>&gt;= marks a lower bound, and &lt;= an upper one. Rates between the confirmed rate \
-                 and the failed rate were not tested.</p><h2>The runs and their caveats</h2>";
-        for Trial { number, rate, caveats, .. } in self.trials {
-            let (dir, rate) = (Trial::directory(*number), thousands(*rate));
-            body +=
-                &format!("<p><a href=\"{dir}/report.html\">Trial {number}, {rate} records/s</a>");
-            body.extend(caveats.iter().map(|caveat| format!("<br>{}", escape(caveat))));
-            body += "</p>";
+        let trials =
+            self.trials.iter().map(|one| (one, Trial::directory(one.number), thousands(one.rate)));
+        Page {
+            goal: self.goal(),
+            load: self.results.last().map(summary::load_line).unwrap_or_default(),
+            summary: html::verdict(self.confirmed.is_some(), conclusion) + html::cards(&shares),
+            charts: lag.unwrap_or_default()
+                + self.chart("Latency by offered rate", "p99 ms (log)", p99),
+            table: html::table(&COLUMNS, &self.rows()),
+            trials: trials.collect(),
         }
-        body
     }
+}
+
+#[derive(Template)]
+#[template(path = "search.html")]
+struct Page<'p> {
+    goal: String,
+    load: String,
+    summary: Html,
+    charts: Html,
+    table: Html,
+    /// Each trial with its directory and its rate.
+    trials: Vec<(&'p Trial, String, String)>,
 }

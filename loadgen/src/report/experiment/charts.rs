@@ -3,8 +3,10 @@
 use super::caveats::{self, Caveat};
 use super::measures::{Measure, Reading};
 use super::point::{Point, Run, main_lag, main_latency, size_measures};
-use crate::report::charts::escape;
+use super::svg::{Svg, text};
+use crate::report::html::Html;
 use crate::terminal;
+use askama::Template;
 use model::text::printable;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -32,10 +34,10 @@ pub(crate) struct Axis<'a> {
 
 /// The chart of one figure.
 pub(super) struct Chart {
-    kind: &'static str,
-    title: String,
-    size: (f64, f64),
-    body: String,
+    pub(super) kind: &'static str,
+    pub(super) title: String,
+    pub(super) size: (f64, f64),
+    pub(super) body: Html,
 }
 
 impl Chart {
@@ -44,31 +46,17 @@ impl Chart {
         let (width, height) = self.size;
         if width <= SHRUNK_WIDTH_MAX { (WIDTH, height * WIDTH / width) } else { self.size }
     }
-
-    /// The `svg` element, with the attributes that place it.
-    pub(super) fn element(&self, place: &str) -> String {
-        let Self { kind, title, size: (width, height), body } = self;
-        format!(
-            "<svg class=\"{kind}\" {place} viewBox=\"0 0 {width:.0} {height:.0}\" role=\"group\" \
-             aria-label=\"{title}\">{body}</svg>"
-        )
-    }
 }
 
 /// The charts and their legend as HTML, with throughput, latency and lag in the first row.
-pub(crate) fn all(axes: &[Axis<'_>], points: &[Point]) -> String {
-    let element =
-        |chart: Chart| chart.element(&format!("style=\"width:{:.0}px\"", chart.shown().0));
-    let charts: String = draw(axes, points, true).into_iter().map(element).collect();
-    let entries = legend(axes, points).into_iter().map(|(class, words)| match class {
-        Some(class) => format!("<span><i class=\"{class}\"></i>{words}</span>"),
-        None => format!("<span>{}</span>", escape(&words)),
-    });
-    format!(
-        "<p class=\"legend\"><span>Each value links to its run's latency histogram.</span>{}</p>\
-         <div class=\"charts\">{charts}</div>",
-        entries.collect::<String>()
-    )
+pub(crate) fn all(axes: &[Axis<'_>], points: &[Point]) -> Html {
+    #[derive(Template)]
+    #[template(path = "experiment/charts.html")]
+    struct Charts {
+        legend: Vec<(Option<&'static str>, String)>,
+        charts: Vec<Chart>,
+    }
+    Html::of(Charts { legend: legend(axes, points), charts: draw(axes, points, true) })
 }
 
 /// Draws one chart for each figure. `points` has every combination of the values of `axes`, and the
@@ -168,10 +156,6 @@ pub(super) fn legend(axes: &[Axis<'_>], points: &[Point]) -> Vec<(Option<&'stati
     shown.map(|(_, class, words)| (class, words.to_owned())).chain(keys).collect()
 }
 
-pub(super) fn text(class: &str, x: f64, y: f64, content: &str) -> String {
-    format!("<text class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\">{}</text>", escape(content))
-}
-
 /// An estimate of a label's width, because the reader's browser chooses the font.
 fn text_width(label: &str) -> f64 {
     let share = |character: char| match character {
@@ -250,50 +234,46 @@ impl Plot<'_> {
         width_of(self.points.iter().map(|point| self.value(point))) + 8.0
     }
 
-    fn tooltip(&self, name: &str, reading: Option<Reading>, caveats: &str) -> String {
+    fn tooltip(&self, name: &str, reading: Option<Reading>, caveats: &str) -> Html {
         let value = reading.map_or("unknown".to_owned(), |one| self.measure.phrase(one));
-        format!("<title>{}</title>", escape(format!("{name}: {value}\n{caveats}").trim_end()))
+        Html::of(Svg::Tooltip { text: format!("{name}: {value}\n{caveats}").trim_end() })
     }
 
     /// Wraps the shapes of a point in the link to its typical run.
-    fn link(&self, point: &Point, shapes: &str) -> String {
+    fn link(&self, point: &Point, shapes: Html) -> Html {
         let Some(run) = point.typical_run(self.measure) else {
-            return format!("<g class=\"void\">{shapes}</g>");
+            return Html::of(Svg::Group { class: "void", content: shapes });
         };
         let reading = point.median(self.measure);
         let (class, _) = style(point.is_valid() && reading.is_some(), point.failure());
         let title = self.tooltip(&point.name, reading, &point.caveat_labels());
-        self.mark(class, run, &(title + shapes))
+        self.mark(class, run, title + shapes)
     }
 
-    fn mark(&self, class: &str, run: &Run, content: &str) -> String {
-        match self.has_links {
-            true => format!("<a class=\"{class}\" href=\"{}\">{content}</a>", run.histogram_url()),
-            false => format!("<g class=\"{class}\">{content}</g>"),
-        }
+    fn mark(&self, class: &str, run: &Run, content: Html) -> Html {
+        Html::of(match self.has_links {
+            true => Svg::Link { class, url: run.histogram_url(), content },
+            false => Svg::Group { class, content },
+        })
     }
 
     /// One dot for each run of a repeated point, at the position that `place` gives its value.
-    fn dots(&self, point: &Point, place: impl Fn(f64) -> (f64, f64)) -> String {
-        let mut out = String::new();
+    fn dots(&self, point: &Point, place: impl Fn(f64) -> (f64, f64)) -> Html {
+        let mut out = Html::default();
         for (name, run) in point.named_runs().filter(|_| point.runs.len() > 1) {
             let Some(reading) = self.measure.of(&run.result) else { continue };
             let failure = Caveat::all_of(&run.result).into_iter().find(|one| one.is_failure());
             let ((class, _), (x, y)) = (style(run.is_counted, failure), place(reading.value));
             let title = self.tooltip(&name, Some(reading), &caveats::verdict(&run.result));
-            let dot = format!("{title}<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\"/>");
-            out += &self.mark(class, run, &dot);
+            out += self.mark(class, run, title + Html::of(Svg::Circle { x, y, radius: 3 }));
         }
         out
     }
 
-    fn chart(&self, kind: &'static str, size: (f64, f64), scale: &Scale, body: &str) -> Chart {
+    fn chart(&self, kind: &'static str, size: (f64, f64), scale: &Scale, body: Html) -> Chart {
         let (title, unit) = self.measure.title_and_unit();
         let log = if scale.log_from.is_some() { ", log scale" } else { "" };
-        let body = format!(
-            "<text y=\"14\"><tspan class=\"title\">{title}</tspan>\
-             <tspan dx=\"8\">{unit}{log}</tspan></text>{body}"
-        );
+        let body = Html::of(Svg::Heading { title: &title, unit: &format!("{unit}{log}") }) + body;
         Chart { kind, title, size, body }
     }
 
@@ -305,14 +285,14 @@ impl Plot<'_> {
         let mut y = if axis.name.is_empty() { TOP } else { TOP + 16.0 };
         for (label, point) in axis.values.iter().zip(self.points) {
             let length = self.share(point, &scale).map_or(0.0, |share| (share * span).max(1.0));
-            let bar = format!("<rect x=\"{left}\" y=\"{y}\" width=\"{length:.1}\" height=\"22\"/>");
+            let bar = Html::of(Svg::Rect { x: left, y, width: length, height: 22.0, opacity: 1.0 });
             let value = text("value", left + length + 6.0, y + 15.0, &self.value(point));
-            body += &text("end", left - 8.0, y + 15.0, &fit(label, LABEL_WIDTH_MAX));
-            body += &self.link(point, &(bar + &value));
-            body += &self.dots(point, |value| (left + scale.at(value) * span, y + 25.0));
+            body += text("end", left - 8.0, y + 15.0, &fit(label, LABEL_WIDTH_MAX));
+            body += self.link(point, bar + value);
+            body += self.dots(point, |value| (left + scale.at(value) * span, y + 25.0));
             y += ROW_HEIGHT + 4.0;
         }
-        self.chart("bars", (WIDTH, y), &scale, &body)
+        self.chart("bars", (WIDTH, y), &scale, body)
     }
 
     /// Draws the values at even distances, because sweeps usually multiply a setting in each step.
@@ -320,7 +300,7 @@ impl Plot<'_> {
         let (scale, count, bottom) = (self.scale(), self.points.len() as f64, 176.0);
         let step = (WIDTH / count).max(self.value_width()).max(width_of(axis.values) + 8.0);
         let height = |share: f64| bottom - share * (bottom - TOP - 22.0);
-        let (mut path, mut marks, mut is_connected) = (String::new(), String::new(), false);
+        let (mut path, mut marks, mut is_connected) = (String::new(), Html::default(), false);
         for (at, (label, point)) in axis.values.iter().zip(self.points).enumerate() {
             let share = self.share(point, &scale);
             let (x, y) = ((at as f64 + 0.5) * step, height(share.unwrap_or(0.0)));
@@ -329,17 +309,18 @@ impl Plot<'_> {
             let _ = write!(path, "{command}{x:.1} {y:.1}");
             is_connected = is_on_curve;
             let mut shapes = text("value middle", x, y - 11.0, &self.value(point));
-            shapes.extend(share.map(|_| format!("<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"5\"/>")));
-            marks += &text("middle", x, bottom + 18.0, label);
-            marks += &self.dots(point, |value| (x + 10.0, height(scale.at(value))));
-            marks += &self.link(point, &shapes);
+            shapes += share.map(|_| Html::of(Svg::Circle { x, y, radius: 5 })).unwrap_or_default();
+            marks += text("middle", x, bottom + 18.0, label);
+            marks += self.dots(point, |value| (x + 10.0, height(scale.at(value))));
+            marks += self.link(point, shapes);
         }
         let width = step * count;
-        let body = format!(
-            "<path class=\"grid\" d=\"M0 {bottom}H{width:.0}\"/><path class=\"line\" d=\"{path}\"/>{marks}{}",
-            text("middle", width / 2.0, bottom + 34.0, axis.name)
-        );
-        self.chart("curve", (width, bottom + 40.0), &scale, &body)
+        let body =
+            Html::of(Svg::Path { class: "grid", commands: &format!("M0 {bottom}H{width:.0}") })
+                + Html::of(Svg::Path { class: "line", commands: &path })
+                + marks
+                + text("middle", width / 2.0, bottom + 34.0, axis.name);
+        self.chart("curve", (width, bottom + 40.0), &scale, body)
     }
 
     /// Draws one heat map for each combination of the values of `panels`, all on one scale.
@@ -354,42 +335,39 @@ impl Plot<'_> {
                 headings.iter().flat_map(|start| axis.values.iter().map(move |v| (start, v)));
             pairs.map(|(start, value)| format!("{start}{}={value}\n", axis.name)).collect()
         });
-        let (mut body, mut y) = (String::new(), TOP);
+        let (mut body, mut y) = (Html::default(), TOP);
         for (panel, heading) in headings.iter().enumerate() {
             for line in heading.lines() {
-                body += &text("value", 0.0, y + 10.0, &fit(line, width));
+                body += text("value", 0.0, y + 10.0, &fit(line, width));
                 y += 16.0;
             }
-            body += &text("middle", (left + width) / 2.0, y + 8.0, columns.name);
-            body += &text("end", left - 8.0, y + 24.0, &fit(rows.name, LABEL_WIDTH_MAX));
+            body += text("middle", (left + width) / 2.0, y + 8.0, columns.name);
+            body += text("end", left - 8.0, y + 24.0, &fit(rows.name, LABEL_WIDTH_MAX));
             for (column, label) in columns.values.iter().enumerate() {
                 let x = left + (column as f64 + 0.5) * step;
-                body += &text("middle", x, y + 24.0, &fit(label, step));
+                body += text("middle", x, y + 24.0, &fit(label, step));
             }
             y += 30.0;
             for (row, label) in rows.values.iter().enumerate() {
-                body += &text("end", left - 8.0, y + 20.0, &fit(label, LABEL_WIDTH_MAX));
+                body += text("end", left - 8.0, y + 20.0, &fit(label, LABEL_WIDTH_MAX));
                 for column in 0..count {
                     let point = &self.points[(row * count + column) * headings.len() + panel];
-                    body += &self.cell(point, &scale, (left + column as f64 * step, y), step - 2.0);
+                    body += self.cell(point, &scale, (left + column as f64 * step, y), step - 2.0);
                 }
                 y += ROW_HEIGHT;
             }
             y += 6.0;
         }
-        self.chart("heat-map", (width, y), &scale, &body)
+        self.chart("heat-map", (width, y), &scale, body)
     }
 
-    fn cell(&self, point: &Point, scale: &Scale, (x, y): (f64, f64), width: f64) -> String {
+    fn cell(&self, point: &Point, scale: &Scale, (x, y): (f64, f64), width: f64) -> Html {
         let share = self.share(point, scale).filter(|_| point.is_valid()).unwrap_or(0.0);
-        let shapes = format!(
-            "<rect x=\"{x:.1}\" y=\"{y}\" width=\"{width:.1}\" height=\"{}\" fill-opacity=\"{:.2}\"/>{}",
-            ROW_HEIGHT - 2.0,
-            0.08 + 0.57 * share,
-            text("value middle", x + width / 2.0, y + 20.0, &self.value(point))
-        );
+        let (height, opacity) = (ROW_HEIGHT - 2.0, 0.08 + 0.57 * share);
+        let shapes = Html::of(Svg::Rect { x, y, width, height, opacity })
+            + text("value middle", x + width / 2.0, y + 20.0, &self.value(point));
         let place = |value| (x + 4.0 + scale.at(value) * (width - 8.0), y + 28.0);
-        self.link(point, &shapes) + &self.dots(point, place)
+        self.link(point, shapes) + self.dots(point, place)
     }
 }
 

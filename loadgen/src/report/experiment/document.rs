@@ -4,11 +4,11 @@
 use super::caveats;
 use super::point::{FIGURES, Point, Run, main_latency};
 use crate::exit::Failure;
-use crate::report::charts::escape;
+use crate::report::html::{self, Html};
 use crate::report::output::{Output, show};
-use crate::report::{html, markdown, summary};
+use crate::report::{markdown, summary};
 use crate::verdict::result::RunResult;
-use std::fmt::Write as _;
+use askama::Template;
 
 const STYLE: &str = "\
 body{max-width:1200px;margin-top:1.2em}.verdict{margin:.5em 0 .8em}.verdict h1{font-size:1.3em}.verdict p{margin:.1em 0}\
@@ -47,7 +47,7 @@ pub(crate) struct Document<'d> {
 
 impl Document<'_> {
     /// Writes report.html and report.md around these contents, and prints the latter.
-    pub(crate) fn write(&self, html: &str, markdown: &str, output: &Output) -> Result<(), Failure> {
+    pub(crate) fn write(&self, html: Html, markdown: &str, output: &Output) -> Result<(), Failure> {
         output.write("report.html", &self.html(html))?;
         let text = self.markdown(markdown);
         output.write("report.md", &text)?;
@@ -81,53 +81,45 @@ impl Document<'_> {
         )
     }
 
-    fn html(&self, contents: &str) -> String {
-        let Conclusion { headline, details, is_good } = self.conclusion;
-        let class = is_good.map_or("neutral", |is_good| if is_good { "good" } else { "bad" });
-        let started = self.runs().map(|(_, run)| run.result.started_unix_ms).min();
-        let mut body = format!(
-            "<p class=\"lead\">{}{}</p><div class=\"verdict {class}\"><h1>{}</h1>",
-            self.title,
-            started.map(|at| format!(", {} UTC", html::date_of(at))).unwrap_or_default(),
-            escape(headline)
-        );
-        body.extend(details.iter().map(|line| format!("<p>{}</p>", escape(line))));
-        body += "</div><dl>";
-        for (name, text) in self.all_facts() {
-            let _ = write!(body, "<dt>{name}</dt><dd>{}</dd>", escape(&text));
-        }
-        let _ = write!(
-            body,
-            "</dl>{contents}<h2>Figures</h2>{}<p class=\"legend\">{}</p><h2>Notes</h2>{}\
-             <details><summary>Each run and its notes</summary>",
-            self.table(),
-            escape(MARKS),
-            html::list(&self.all_notes())
-        );
-        for (name, run) in self.runs() {
-            let verdict = escape(&caveats::verdict(&run.result));
-            let notes = html::list(&caveats::notes(&run.result));
-            let _ = write!(body, "<p>{}: {verdict}</p>{notes}", link(&name, run));
-        }
-        html::styled_page(&format!("{}: {headline}", self.title), STYLE, &(body + "</details>"))
-    }
-
-    fn table(&self) -> String {
+    fn html(&self, contents: Html) -> Html {
+        let Conclusion { headline, is_good, .. } = self.conclusion;
         let mut figures = FIGURES.to_vec();
         figures.retain(|(of, ..)| self.points.iter().any(|point| point.median(*of).is_some()));
-        let mut out = "<div class=\"scroll points\"><table><thead><tr>".to_owned();
-        let head = ["", "caveats"].into_iter().chain(figures.iter().map(|(.., column)| *column));
-        out.extend(head.map(|column| format!("<th scope=\"col\">{column}</th>")));
-        out += "</tr></thead><tbody>";
         let latency = main_latency(self.points);
-        for point in self.points {
-            let Some(run) = point.typical_run(latency) else { continue };
-            let mut cells = vec![link(&point.name, run), point.caveat_labels()];
-            cells.extend(figures.iter().map(|(of, ..)| escape(&of.cell(point.median(*of)))));
-            let _ = write!(out, "<tr><td>{}</td></tr>", cells.join("</td><td>"));
-        }
-        out + "</tbody></table></div>"
+        let rows = self.points.iter().filter_map(|point| {
+            let cells = figures.iter().map(|(of, ..)| of.cell(point.median(*of)));
+            Some((point, point.typical_run(latency)?, cells.collect()))
+        });
+        let runs = self.runs().map(|(name, run)| {
+            (name, run, caveats::verdict(&run.result), html::list(&caveats::notes(&run.result)))
+        });
+        let body = Page {
+            document: self,
+            date: self.runs().map(|(_, run)| run.result.started_unix_ms).min().map(html::date_of),
+            class: is_good.map_or("neutral", |is_good| if is_good { "good" } else { "bad" }),
+            contents,
+            columns: figures.iter().map(|(.., column)| *column).collect(),
+            rows: rows.collect(),
+            notes: html::list(&self.all_notes()),
+            runs: runs.collect(),
+        };
+        html::page(&format!("{}: {headline}", self.title), STYLE, body)
     }
+}
+
+#[derive(Template)]
+#[template(path = "experiment/page.html")]
+struct Page<'p> {
+    document: &'p Document<'p>,
+    date: Option<String>,
+    class: &'static str,
+    contents: Html,
+    columns: Vec<&'static str>,
+    /// Each point with its typical run and its figures.
+    rows: Vec<(&'p Point, &'p Run, Vec<String>)>,
+    notes: Html,
+    /// The name, the run, the verdict and the notes of each run.
+    runs: Vec<(String, &'p Run, String, Html)>,
 }
 
 /// The cluster and the load of the runs, followed by those of the `others` facts that have a text.
@@ -139,10 +131,6 @@ pub(crate) fn all_facts(
     let load = merged(&distinct(runs.into_iter().map(summary::load_line)));
     let facts = [("Cluster", clusters), ("Load", load)].into_iter().chain(others.iter().cloned());
     facts.filter(|(_, text)| !text.is_empty()).collect()
-}
-
-fn link(name: &str, run: &Run) -> String {
-    format!("<a href=\"{}\">{}</a>", run.histogram_url(), escape(name))
 }
 
 fn cluster(run: &RunResult) -> String {

@@ -9,3 +9,4 @@ pub(crate) mod document;
 pub(crate) mod image;
 pub(crate) mod measures;
 pub(crate) mod point;
+mod svg;

@@ -6,8 +6,9 @@
 use super::readme;
 use super::standing::{Spread, Standing};
 use crate::numbers::{counted, thousands};
-use crate::report::charts::escape;
-use crate::report::html;
+use crate::report::experiment::document::distinct;
+use crate::report::html::{self, Html};
+use askama::Template;
 use serde::Deserialize;
 use std::fmt::Write as _;
 
@@ -16,7 +17,7 @@ const MAIN_METRIC: &str = "Broker CPU";
 
 #[derive(Default, Deserialize)]
 pub(super) struct Comparison {
-    title: String,
+    pub(super) title: String,
     sides: [String; 2],
     /// The cells of a table for the top of the page. The first row is the header.
     #[serde(default)]
@@ -96,42 +97,42 @@ impl Row {
 
     /// Draws one bar per compared system for its median, with a whisker from its lowest round to
     /// its highest.
-    fn chart(&self, sides: &[String; 2]) -> String {
+    fn chart(&self, sides: &[String; 2]) -> Html {
+        #[derive(Template)]
+        #[template(path = "site/bars.html")]
+        struct Bars<'b> {
+            row: &'b Row,
+            class: &'static str,
+            /// The name of each system, and its bar if it has a value.
+            bars: Vec<(&'b String, Option<Bar>)>,
+            conclusion: String,
+        }
         let class = match self.standing() {
             Standing::Better => "good",
             Standing::Worse => "bad",
             Standing::Unclear | Standing::NotComparable => "neutral",
         };
-        let driver = self.driver.as_ref().map(|name| format!(", driven by {name}"));
-        let detail = format!("{} in {}{}", self.metric, self.unit, driver.unwrap_or_default());
-        let mut out = format!(
-            "<div class=\"{class}\"><p>{}<br><small>{}</small></p><div class=\"bars\">",
-            escape(&self.load),
-            escape(&detail)
-        );
         let spreads = self.spreads();
         let scale = spreads.iter().flatten().map(|side| side.max).fold(f64::MIN_POSITIVE, f64::max);
         let percent = |value: f64| (value / scale * 100.0).clamp(0.0, 100.0);
-        for ((name, spread), class) in sides.iter().zip(spreads).zip(["subject", "other"]) {
-            let _ = write!(out, "<span>{}</span>", escape(name));
-            let Some(Spread { min, median, max }) = spread else {
-                out += "<span></span><span>no value</span>";
-                continue;
-            };
-            let _ = write!(
-                out,
-                "<span class=\"track\"><i class=\"{class}\" style=\"width:{:.1}%\"></i>\
-                 <u style=\"left:{:.1}%;width:{:.1}%\"></u></span><span>{} <small>({}–{})</small></span>",
-                percent(median),
-                percent(min),
-                percent(max) - percent(min),
-                number(median),
-                number(min),
-                number(max)
-            );
-        }
-        out + &format!("</div><p><b>{}</b></p></div>", escape(&self.conclusion(&sides[0])))
+        let bar = |Spread { min, median, max }| Bar {
+            width: percent(median),
+            whisker: (percent(min), percent(max) - percent(min)),
+            median: number(median),
+            range: format!("{}–{}", number(min), number(max)),
+        };
+        let bars = sides.iter().zip(spreads.map(|spread| spread.map(bar))).collect();
+        Html::of(Bars { row: self, class, bars, conclusion: self.conclusion(&sides[0]) })
     }
+}
+
+/// The median and the range of one system. The lengths are percentages of the chart's width.
+struct Bar {
+    width: f64,
+    /// The left edge and the width.
+    whisker: (f64, f64),
+    median: String,
+    range: String,
 }
 
 /// A number with about three significant digits.
@@ -144,67 +145,62 @@ fn number(value: f64) -> String {
     }
 }
 
+/// The bars of all figures. Each group of figures has its tally and its charts.
+#[derive(Template)]
+#[template(path = "site/figures.html")]
+struct Figures<'f> {
+    comparison: &'f Comparison,
+    count: String,
+    tally: String,
+    main: Option<(String, Html)>,
+    worse: Option<(String, Html)>,
+    metrics: Vec<(&'f str, (String, Html))>,
+    notes: Vec<Html>,
+}
+
 impl Comparison {
-    pub(super) fn summary(&self) -> Option<String> {
+    pub(super) fn summary(&self) -> Option<Html> {
+        #[derive(Template)]
+        #[template(ext = "html", source = r#"<div class="summary">{{ table }}</div>"#)]
+        struct Summary {
+            table: Html,
+        }
         let (head, rows) = self.summary.split_first()?;
         let table = html::table(&head.iter().map(String::as_str).collect::<Vec<_>>(), rows);
-        Some(format!("<div class=\"summary\">{table}</div>{}{}", self.failures(), self.origin()))
+        Some(Html::of(Summary { table }) + self.failures() + self.origin())
     }
 
-    pub(super) fn failures(&self) -> String {
+    pub(super) fn failures(&self) -> Html {
         self.failures.iter().map(|why| html::verdict(false, why)).collect()
     }
 
-    pub(super) fn title(&self) -> String {
-        escape(&self.title)
+    pub(super) fn html(&self) -> Html {
+        let group = |is_member: &dyn Fn(&Row) -> bool| {
+            let rows: Vec<&Row> = self.rows.iter().filter(|row| is_member(row)).collect();
+            let charts = rows.iter().map(|row| row.chart(&self.sides)).collect();
+            (!rows.is_empty()).then(|| (tally(&rows), charts))
+        };
+        let metrics = distinct(self.rows.iter().map(|row| &*row.metric)).into_iter();
+        let others = metrics.filter(|metric| *metric != MAIN_METRIC);
+        Html::of(Figures {
+            comparison: self,
+            count: counted(self.rows.len() as f64, "figure"),
+            tally: tally(&Vec::from_iter(&self.rows)),
+            main: group(&|row| row.metric == MAIN_METRIC),
+            worse: group(&|row| row.metric != MAIN_METRIC && row.standing() == Standing::Worse),
+            metrics: others
+                .filter_map(|one| Some((one, group(&|row| row.metric == one)?)))
+                .collect(),
+            notes: self.notes.iter().map(|note| readme::inline(note)).collect(),
+        })
     }
 
-    pub(super) fn html(&self) -> String {
-        let subject = escape(&self.sides[0]);
-        let all: Vec<&Row> = self.rows.iter().collect();
-        let mut out = format!(
-            "<p class=\"verdict neutral\">{subject} against {}, {}: {}.</p>\
-             <p class=\"lead\">A bar is the median of the rounds, and its whisker runs from the \
-             lowest round to the highest. Each chart has its own scale, which starts at zero.</p>",
-            escape(&self.sides[1]),
-            counted(all.len() as f64, "figure"),
-            tally(&all)
-        );
-        let (main, rest): (Vec<&Row>, Vec<&Row>) =
-            all.iter().partition(|row| row.metric == MAIN_METRIC);
-        if !main.is_empty() {
-            let _ = write!(out, "<h4>{MAIN_METRIC}: {}</h4>{}", tally(&main), self.charts(&main));
+    fn origin(&self) -> Html {
+        #[derive(Template)]
+        #[template(ext = "html", source = r#"<p class="lead">{{ text }}</p>"#)]
+        struct Origin {
+            text: String,
         }
-        let mut worse = rest.clone();
-        worse.retain(|row| row.standing() == Standing::Worse);
-        if !worse.is_empty() {
-            let _ = write!(out, "<h4>Other figures in which {subject} is worse</h4>");
-            out += &self.charts(&worse);
-        }
-        if !rest.is_empty() {
-            out += "<h4>All other figures</h4>";
-        }
-        for (at, row) in rest.iter().enumerate() {
-            if rest[..at].iter().all(|earlier| earlier.metric != row.metric) {
-                let mut rows = rest.clone();
-                rows.retain(|other| other.metric == row.metric);
-                let (metric, tally, charts) =
-                    (escape(&row.metric), tally(&rows), self.charts(&rows));
-                let _ =
-                    write!(out, "<details><summary>{metric}: {tally}</summary>{charts}</details>");
-            }
-        }
-        let notes = self.notes.iter().map(|note| format!("<li>{}</li>", readme::inline(note)));
-        out + &format!("<ul>{}</ul>{}", notes.collect::<String>(), self.origin())
-    }
-
-    fn charts(&self, rows: &[&Row]) -> String {
-        let charts: String = rows.iter().map(|row| row.chart(&self.sides)).collect();
-        format!("<div class=\"grid2\">{charts}</div>")
-    }
-
-    fn origin(&self) -> String {
-        let mut out = "<p class=\"lead\">".to_owned();
         let facts = [
             ("Command", &self.command),
             ("Version", &self.version),
@@ -212,10 +208,9 @@ impl Comparison {
             ("Sources", &self.sources),
             ("Machine", &self.machine),
         ];
-        for (name, value) in facts {
-            out.extend(value.as_ref().map(|value| format!("{name}: {}. ", escape(value))));
-        }
-        out + "</p>"
+        let given =
+            facts.iter().filter_map(|(name, value)| Some(format!("{name}: {}. ", value.as_ref()?)));
+        Html::of(Origin { text: given.collect() })
     }
 }
 

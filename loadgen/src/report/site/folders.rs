@@ -1,8 +1,10 @@
 //! Finds the results below a directory, and sorts them by kind.
 
 use super::comparison::Comparison;
-use crate::report::charts::escape;
+use super::readme;
+use crate::report::html::Html;
 use crate::verdict::result::RunResult;
+use askama::Template;
 use properties::text_file;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -49,17 +51,41 @@ pub(super) struct Inventory {
 
 impl Folder {
     /// The folder's name as HTML, linked to its report if it has one.
-    pub(super) fn link(&self) -> String {
-        if !self.has_report {
-            return escape(&self.name);
+    pub(super) fn link(&self) -> Html {
+        #[derive(Template)]
+        #[template(ext = "html", source = r#"<a href="{{ url }}/report.html">{{ name }}</a>"#)]
+        struct Link<'l> {
+            url: String,
+            name: &'l str,
         }
-        format!("<a href=\"{}/report.html\">{}</a>", self.url(), escape(&self.name))
+        match self.has_report {
+            true => Html::of(Link { url: self.url(), name: &self.name }),
+            false => Html::text(&self.name),
+        }
     }
 
-    /// The folder's chart.svg as an image, in which a browser runs no script. `title` is HTML.
-    pub(super) fn chart(&self, title: &str) -> Option<String> {
-        let image = format!("<img src=\"{}/chart.svg\" alt=\"{title}\">", self.url());
-        self.has_chart.then(|| format!("<div class=\"scroll\">{image}</div>"))
+    /// The folder's chart.svg, if it has one, as an image, in which a browser runs no script.
+    pub(super) fn chart(&self, title: &str) -> Html {
+        #[derive(Template)]
+        #[template(
+            ext = "html",
+            source = r#"<div class="scroll"><img src="{{ url }}/chart.svg" alt="{{ title }}"></div>"#
+        )]
+        struct Image<'i> {
+            url: String,
+            title: &'i str,
+        }
+        self.has_chart.then(|| Html::of(Image { url: self.url(), title })).unwrap_or_default()
+    }
+
+    /// The first paragraph of the README.
+    pub(super) fn summary(&self) -> Option<Html> {
+        self.readme.as_deref().map(readme::summary)
+    }
+
+    /// The whole README.
+    pub(super) fn details(&self) -> Option<Html> {
+        self.readme.as_deref().map(readme::whole)
     }
 
     fn url(&self) -> String {
@@ -143,7 +169,7 @@ impl Inventory {
     }
 }
 
-/// A sweep of a release up to 0.3.0 has none.
+/// The conclusion in a sweep.json, if it has one.
 fn conclusion(path: &Path) -> Option<String> {
     let sweep: Value = read_json(path, "weir-loadgen-sweep").ok()?;
     let (headline, details) = (&sweep["conclusion"]["headline"], &sweep["conclusion"]["details"]);

@@ -10,21 +10,22 @@ mod runs;
 mod standing;
 mod trends;
 
-use super::charts::escape;
+use super::html::{self, Html};
 use super::output::write;
-use super::{html, run_page, summary};
+use super::{run_page, summary};
 use crate::exit::{ExitStatus, Failure};
 use crate::numbers::counted;
 use crate::terminal::{print_line, status};
+use askama::Template;
+use comparison::Comparison;
 use folders::{Folder, Inventory, Run};
-use std::fmt::Write as _;
 use std::path::PathBuf;
 
 /// The name of the folder whose run the index page shows in detail. If there is no such folder, the
 /// page shows the newest run.
 const HEADLINE: &str = "default";
 
-const STYLE: &str = "<style>a{color:light-dark(#0067a3,#56b4e9)}nav a{margin-right:1em;display:inline-block}\
+const STYLE: &str = "a{color:light-dark(#0067a3,#56b4e9)}nav a{margin-right:1em;display:inline-block}\
 img{max-width:max(100%,600px)}.summary{font-size:.87em}.summary :is(th,td){text-align:left}\
 .summary td:is(:nth-child(3),:nth-child(4)){white-space:nowrap}h3{margin:1.4em 0 .3em}h4{margin:1.2em 0 .3em}\
 .grid2{display:grid;grid-template-columns:repeat(auto-fill,minmax(min(100%,330px),1fr));gap:.7em;margin:.6em 0}\
@@ -37,7 +38,7 @@ img{max-width:max(100%,600px)}.summary{font-size:.87em}.summary :is(th,td){text-
 background:linear-gradient(var(--ink),var(--ink)) center/100% 1px no-repeat}\
 .folder{border-bottom:1px solid var(--rule);padding:.3em 0}.folder p{margin:.2em 0}.folder h3{margin:.4em 0 .1em}\
 .runs td:first-child{overflow-wrap:anywhere;min-width:9em}.runs small{display:block;color:var(--soft)}\
-@media (max-width:520px){.runs{font-size:.85em}.runs :is(th,td):is(:nth-child(4),:nth-child(6)){display:none}}</style>";
+@media (max-width:520px){.runs{font-size:.85em}.runs :is(th,td):is(:nth-child(4),:nth-child(6)){display:none}}";
 
 /// Options of `loadgen site`.
 #[derive(clap::Args, Debug)]
@@ -61,22 +62,27 @@ pub(crate) fn run(args: &SiteArgs) -> Result<ExitStatus, Failure> {
     Ok(ExitStatus::Success)
 }
 
-fn page(inventory: &Inventory) -> String {
+fn page(inventory: &Inventory) -> Html {
+    #[derive(Template)]
+    #[template(path = "site/index.html")]
+    struct Index {
+        /// The title, the anchor and the content of each section.
+        sections: Vec<(&'static str, String, Html)>,
+    }
     let runs = &inventory.runs;
     let named = runs.iter().find(|run| run.folder.name == HEADLINE);
     let headline = named.or(runs.first());
     let others: Vec<&Run> =
         runs.iter().filter(|run| named.is_none_or(|named| !std::ptr::eq(*run, named))).collect();
     let unreadable = inventory.unreadable.iter().map(|why| html::verdict(false, why));
-    let summary: String =
-        inventory.comparisons.iter().filter_map(|(_, one)| one.summary()).collect();
+    let summary: Html = inventory.comparisons.iter().filter_map(|(_, one)| one.summary()).collect();
     let comparisons =
         inventory.comparisons.iter().map(|one| comparison_section(one, !summary.is_empty()));
-    let comparisons: String = comparisons.collect();
+    let comparisons: Html = comparisons.collect();
     let sections = [
         ("Sweeps", inventory.sweeps.iter().map(other_result).collect()),
         ("Capacity plans", plans::section(&inventory.plans)),
-        ("Comparisons", summary + &comparisons),
+        ("Comparisons", summary + comparisons),
         (
             if named.is_some() { "Headline run" } else { "Latest run" },
             headline.map(headline_run).unwrap_or_default(),
@@ -86,67 +92,65 @@ fn page(inventory: &Inventory) -> String {
         ("Trends", trends::section(runs)),
         ("Unreadable files", unreadable.collect()),
     ];
-    let (mut links, mut body) = (String::new(), String::new());
-    for (title, content) in sections.iter().filter(|(_, content)| !content.is_empty()) {
-        let id = title.to_lowercase().replace(' ', "-");
-        let _ = write!(links, "<a href=\"#{id}\">{title}</a>");
-        let _ = write!(body, "<h2 id=\"{id}\">{title}</h2>{content}");
-    }
-    let title = "Benchmark results";
-    html::page(title, &format!("{STYLE}<h1>{title}</h1><nav>{links}</nav>{body}"))
+    let filled = sections.into_iter().filter(|(_, content)| !content.is_empty());
+    let sections =
+        filled.map(|(title, content)| (title, title.to_lowercase().replace(' ', "-"), content));
+    html::page("Benchmark results", STYLE, Index { sections: sections.collect() })
 }
 
-fn headline_run(run: &Run) -> String {
-    let machine = &run.result.environment;
-    let sharing = if run.result.embedded { ", shared by the broker and loadgen" } else { "" };
-    format!(
-        "<h3>{}</h3>{}<p class=\"lead\">Machine: {} x {}{sharing}. Command: <code>{}</code></p>{}\
-         <p>Full report: {}</p>",
-        escape(&summary::cluster(&run.result)),
-        run_page::first_screen(&run.result),
-        machine.cores,
-        escape(&machine.cpu),
-        escape(&run.result.command.join(" ")),
-        run_page::percentile_chart(&run.result),
-        run.folder.link()
-    )
+fn headline_run(run: &Run) -> Html {
+    #[derive(Template)]
+    #[template(path = "site/headline.html")]
+    struct Headline<'h> {
+        run: &'h Run,
+        cluster: String,
+        first_screen: Html,
+        chart: Html,
+    }
+    Html::of(Headline {
+        run,
+        cluster: summary::cluster(&run.result),
+        first_screen: run_page::first_screen(&run.result),
+        chart: run_page::percentile_chart(&run.result),
+    })
 }
 
 /// Below a summary, the bars of the single figures are collapsed, the better and the worse alike.
-fn comparison_section(
-    (folder, comparison): &(Folder, comparison::Comparison),
-    has_summary: bool,
-) -> String {
-    let text = folder.readme.as_deref().map(|text| readme::details("All figures as tables", text));
-    let (title, mut bars) = (comparison.title(), comparison.html());
-    if has_summary {
-        bars = format!("<details><summary>All figures as bars</summary>{bars}</details>");
+fn comparison_section((folder, comparison): &(Folder, Comparison), has_summary: bool) -> Html {
+    #[derive(Template)]
+    #[template(path = "site/comparison.html")]
+    struct Section<'s> {
+        folder: &'s Folder,
+        comparison: &'s Comparison,
+        chart: Html,
+        has_summary: bool,
     }
-    let chart = folder.chart(&title).unwrap_or_default();
-    format!("<h3>{title}</h3>{}{chart}{bars}{}", comparison.failures(), text.unwrap_or_default())
+    Html::of(Section { folder, comparison, chart: folder.chart(&comparison.title), has_summary })
 }
 
 /// Renders the index entry of an experiment with its runs, or of a folder that has only a
 /// README.md.
-fn other_result((folder, runs): &(Folder, Vec<Run>)) -> String {
-    let first_line = folder.readme.as_deref().and_then(|text| text.lines().next());
-    let heading = match first_line.and_then(|line| line.strip_prefix("# ")) {
-        Some(title) if !folder.name.ends_with(title) => {
-            format!("{} <small>({})</small>", escape(title), folder.link())
-        }
-        _ => folder.link(),
-    };
-    let mut out = format!("<div class=\"folder\"><h3>{heading}</h3>");
-    let conclusion = || Some(format!("<p>{}</p>", escape(folder.conclusion.as_deref()?)));
-    out.extend(folder.readme.as_deref().map(readme::summary).or_else(conclusion));
-    out += &runs::losses(runs);
-    out.extend(folder.chart(&format!("Charts of {}", escape(&folder.name))));
-    out.extend(folder.readme.as_deref().map(|text| readme::details("Details", text)));
-    if !runs.is_empty() {
-        let (count, table) = (counted(runs.len() as f64, "run"), runs::table(runs.iter()));
-        let _ = write!(out, "<details><summary>{count}</summary>{table}</details>");
+fn other_result((folder, runs): &(Folder, Vec<Run>)) -> Html {
+    #[derive(Template)]
+    #[template(path = "site/folder.html")]
+    struct Entry<'e> {
+        folder: &'e Folder,
+        /// The title of the README, unless it repeats the folder's name.
+        title: Option<&'e str>,
+        losses: Html,
+        chart: Html,
+        /// The number of runs in words, and their table.
+        runs: Option<(String, Html)>,
     }
-    out + "</div>"
+    let title = folder.readme.as_deref().and_then(|text| text.lines().next()?.strip_prefix("# "));
+    Html::of(Entry {
+        folder,
+        title: title.filter(|title| !folder.name.ends_with(title)),
+        losses: runs::losses(runs),
+        chart: folder.chart(&format!("Charts of {}", folder.name)),
+        runs: (!runs.is_empty())
+            .then(|| (counted(runs.len() as f64, "run"), runs::table(runs.iter()))),
+    })
 }
 
 #[cfg(test)]
@@ -157,7 +161,7 @@ mod tests {
     use runtime::fs::TemporaryDir;
 
     /// The page of a directory with these files.
-    fn page_of(files: &[(&str, &str)]) -> String {
+    fn page_of(files: &[(&str, &str)]) -> Html {
         let top = TemporaryDir::new(&std::env::temp_dir(), "loadgen-site").unwrap();
         for (name, text) in files {
             let path = top.path().join(name);
@@ -200,18 +204,18 @@ mod tests {
             ),
         ]);
         let order = [
-            "<h3>&lt;Lag&gt; <small>(sweep)",
-            "Lag &lt;grows&gt;.",
+            "<h3>&#60;Lag&#62; <small>(sweep)",
+            "Lag &#60;grows&#62;.",
             "sweep/chart.svg",
-            "&lt;A&gt;. B.",
+            "&#60;A&#62;. B.",
             "7 brokers",
-            "at &lt;5%",
-            "&lt;i&gt;CPU",
-            "&lt;TLS&gt; failed",
-            "A&lt;b&gt;",
+            "at &#60;5%",
+            "&#60;i&#62;CPU",
+            "&#60;TLS&#62; failed",
+            "A&#60;b&#62;",
             "kafka/chart.svg",
             "id=\"headline-run",
-            "uses &lt;1 %",
+            "uses &#60;1 %",
             "bare",
             "broken",
         ];

@@ -2,47 +2,50 @@
 
 use super::folders::Folder;
 use crate::numbers::{counted, thousands};
-use crate::report::charts::escape;
+use crate::report::html::Html;
+use askama::Template;
 use serde_json::Value;
-use std::fmt::Write as _;
 
 /// Renders one HTML card per capacity plan, by ascending target rate, so that the plans for one
 /// workload are neighbors.
-pub(super) fn section(plans: &[(Folder, Value)]) -> String {
+pub(super) fn section(plans: &[(Folder, Value)]) -> Html {
+    #[derive(Template)]
+    #[template(path = "site/plans.html")]
+    struct Cards<'c> {
+        cards: Vec<Card<'c>>,
+    }
     if plans.is_empty() {
-        return String::new();
+        return Html::default();
     }
     let rate = |plan: &Value| plan["target"]["rate"]["mid"].as_f64().unwrap_or(0.0);
     let mut plans: Vec<_> = plans.iter().collect();
     plans.sort_by(|a, b| rate(&a.1).total_cmp(&rate(&b.1)));
-    let cards: String = plans.into_iter().map(|(folder, plan)| card(folder, plan)).collect();
-    format!("<div class=\"grid2\">{cards}</div>")
+    Html::of(Cards { cards: plans.into_iter().map(|(folder, plan)| card(folder, plan)).collect() })
 }
 
-fn card(folder: &Folder, plan: &Value) -> String {
+struct Card<'c> {
+    class: &'static str,
+    link: Html,
+    software: &'c str,
+    figures: String,
+    workload: &'c str,
+    /// The resource that limits the design.
+    binding: Option<&'c str>,
+    validation: &'c str,
+    /// The name and the figures of each design with other software.
+    others: Vec<(&'c str, String)>,
+    /// The label and the text of the collapsed part.
+    details: Option<(&'static str, String)>,
+    warnings: Vec<&'c str>,
+}
+
+fn card<'c>(folder: &Folder, plan: &'c Value) -> Card<'c> {
     let (class, validation) = match plan["validated"].as_bool() {
         Some(true) => ("good", "The model is validated."),
         Some(false) => ("bad", "The model is NOT validated."),
         None => ("neutral", ""),
     };
-    let validation = escape(plan["confidence"].as_str().unwrap_or(validation));
     let winner = plan.get("recommended").unwrap_or(plan);
-    let text = |name: &str| escape(plan[name].as_str().unwrap_or_default());
-    let binding = winner["binding"].as_str().map(|name| format!("The limit is {}. ", escape(name)));
-    let mut out = format!(
-        "<div class=\"{class}\"><p>{} <small>{}</small></p><p><b>{}</b></p><p>{}</p>\
-         <p><small>{}{validation}</small></p>",
-        folder.link(),
-        text("software"),
-        escape(&figures(winner)),
-        text("workload"),
-        binding.unwrap_or_default()
-    );
-    for other in [&plan["peer"], &plan["msk"]] {
-        if let Some(name) = other["software"].as_str() {
-            let _ = write!(out, "<p>{}: {}</p>", escape(name), escape(&figures(other)));
-        }
-    }
     let details = match (plan["comparison"].as_str(), plan["tiering"]["summary"].as_str()) {
         (Some(comparison), _) => {
             let own = winner["summary"].as_str().unwrap_or_default();
@@ -50,13 +53,24 @@ fn card(folder: &Folder, plan: &Value) -> String {
         }
         (None, tiering) => tiering.map(|summary| ("Tiered storage", summary.to_owned())),
     };
-    if let Some((label, text)) = details {
-        let _ = write!(out, "<details><summary>{label}</summary>{}</details>", escape(&text));
+    let others = [&plan["peer"], &plan["msk"]].into_iter();
+    Card {
+        class,
+        link: folder.link(),
+        software: plan["software"].as_str().unwrap_or_default(),
+        figures: figures(winner),
+        workload: plan["workload"].as_str().unwrap_or_default(),
+        binding: winner["binding"].as_str(),
+        validation: plan["confidence"].as_str().unwrap_or(validation),
+        others: others.filter_map(|one| Some((one["software"].as_str()?, figures(one)))).collect(),
+        details,
+        warnings: plan["warnings"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str)
+            .collect(),
     }
-    for warning in plan["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-        let _ = write!(out, "<p><small class=\"warning\">{}</small></p>", escape(warning));
-    }
-    out + "</div>"
 }
 
 /// The size and the cost of a design.

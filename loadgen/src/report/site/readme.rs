@@ -2,24 +2,26 @@
 //!
 //! No attribute comes from the Markdown: HTML stays text, and a link or an image keeps only its label.
 
-use crate::report::charts::escape;
+use crate::report::html::Html;
 use pulldown_cmark::{Event, Options, Parser, Tag};
 
 /// Renders the first paragraph of a README as HTML.
-pub(super) fn summary(markdown: &str) -> String {
-    blocks(markdown).into_iter().find(|block| block.starts_with("<p>")).unwrap_or_default()
+pub(super) fn summary(markdown: &str) -> Html {
+    Html::joined(
+        blocks(markdown).into_iter().find(|block| block.starts_with("<p>")).unwrap_or_default(),
+    )
 }
 
-/// Renders a whole README as HTML, in a collapsed `<details>` element with this label.
-pub(super) fn details(label: &str, markdown: &str) -> String {
-    format!("<details><summary>{label}</summary>{}</details>", blocks(markdown).concat())
+/// Renders a whole README as HTML.
+pub(super) fn whole(markdown: &str) -> Html {
+    Html::joined(blocks(markdown).concat())
 }
 
 /// Renders the code spans and bold text of Markdown as HTML, and reduces links to their labels.
-pub(super) fn inline(text: &str) -> String {
+pub(super) fn inline(text: &str) -> Html {
     // One line that starts with a period is a paragraph, whatever follows.
     let html = summary(&format!(". {}", text.replace(['\r', '\n'], " ")));
-    html["<p>.".len()..html.len() - "</p>".len()].trim_start().to_owned()
+    Html::joined(html["<p>.".len()..html.len() - "</p>".len()].trim_start().to_owned())
 }
 
 /// The HTML of each block, without the title, which the index shows as a heading.
@@ -36,9 +38,9 @@ fn blocks(markdown: &str) -> Vec<String> {
                 html.truncate(html.strip_suffix('\n').unwrap_or(&html).len());
                 html.extend(closers.pop());
             }
-            Event::Code(code) => html += &format!("<code>{}</code>", escape(&code)),
+            Event::Code(code) => html += &format!("<code>{}</code>", Html::text(&code)),
             Event::Text(text) | Event::Html(text) | Event::InlineHtml(text) => {
-                html += &escape(&text)
+                html += &Html::text(&text)
             }
             Event::SoftBreak | Event::HardBreak => {
                 html.push(' ');
@@ -95,10 +97,13 @@ mod tests {
         let text = "# title\r\n\r\nOne `<i>`\r\n**two** [a](javascript:b) <b> `\r\n\r\n```\r\n# <x>\r\n\r\n```\r\n\
                     * item\r\n  more\r\n- next\r\n\r\n| a | b |\r\n|---|--:|\r\n| 1 \\| 2 | <s> |\r\n|\r\n```";
         let blocks = blocks(text);
-        assert_eq!(summary(text), "<p>One <code>&lt;i&gt;</code> <b>two</b> a &lt;b&gt; `</p>");
-        assert_eq!(blocks[1], "<pre># &lt;x&gt;\n</pre>");
+        assert_eq!(
+            &*summary(text),
+            "<p>One <code>&#60;i&#62;</code> <b>two</b> a &#60;b&#62; `</p>"
+        );
+        assert_eq!(blocks[1], "<pre># &#60;x&#62;\n</pre>");
         assert_eq!(blocks[2], "<ul><li>item   more</li><li>next</li></ul>");
-        assert!(blocks[3].contains("<tbody><tr><td>1 | 2</td><td>&lt;s&gt;</td></tr></tbody>"));
+        assert!(blocks[3].contains("<tbody><tr><td>1 | 2</td><td>&#60;s&#62;</td></tr></tbody>"));
     }
 
     #[test]
@@ -109,23 +114,26 @@ mod tests {
             }
             assert_eq!(blocks(&format!("<{url}>")), [format!("<p>{url}</p>")]);
         }
-        assert_eq!(summary("<script>\na\n</script>"), "<p>&lt;script&gt;\na\n&lt;/script&gt;</p>");
-        assert_eq!(summary("&#60;img src=\"a\">"), "<p>&lt;img src=&quot;a&quot;&gt;</p>");
+        assert_eq!(
+            &*summary("<script>\na\n</script>"),
+            "<p>&#60;script&#62;\na\n&#60;/script&#62;</p>"
+        );
+        assert_eq!(&*summary("&#60;img src=\"a\">"), "<p>&#60;img src=&#34;a&#34;&#62;</p>");
         assert_eq!(blocks("```\"><i>\na\n```"), ["<pre>a</pre>"]);
     }
 
     #[test]
     fn text_that_a_report_escaped_renders_as_it_was_written() {
         for text in ["<b> & [a](b)", "a\\b `c` d|e", "*a* _b_ __c__ a.*,b.*", "p99<=5ms"] {
-            assert_eq!(inline(&crate::report::markdown::escape(text)), escape(text));
+            assert_eq!(*inline(&crate::report::markdown::escape(text)), *Html::text(text));
         }
     }
 
     #[test]
     fn inline_text_never_becomes_a_block() {
         for text in ["", "# a", "1. a", "- a", "---", "[a]: b", "<div>", "```"] {
-            assert_eq!(inline(text), escape(text));
+            assert_eq!(*inline(text), *Html::text(text));
         }
-        assert_eq!(inline("**a**\n\n`b`"), "<b>a</b>  <code>b</code>");
+        assert_eq!(&*inline("**a**\n\n`b`"), "<b>a</b>  <code>b</code>");
     }
 }

@@ -1,9 +1,11 @@
 //! Charts a load that was repeated over time, and marks the run at which its latency changed.
 
 use super::folders::Run;
-use crate::report::charts::{Chart, Line, escape, lines};
+use crate::report::charts::{Chart, Line, lines};
+use crate::report::html::Html;
 use crate::report::summary;
 use crate::statistics::mann_whitney;
+use askama::Template;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -34,7 +36,17 @@ const NOT_THE_LOAD: [&str; 14] = [
 
 /// Draws one chart of the end-to-end p99 by run for each combination of load, broker software and
 /// machine. `runs` has the newest run first.
-pub(super) fn section(runs: &[Run]) -> String {
+pub(super) fn section(runs: &[Run]) -> Html {
+    #[derive(Template)]
+    #[template(
+        ext = "html",
+        source = r#"<h3>{{ load }}</h3><p class="lead">{{ machine }}</p>{{ chart }}"#
+    )]
+    struct Trend<'t> {
+        load: &'t str,
+        machine: &'t str,
+        chart: Html,
+    }
     let mut by_load: BTreeMap<(String, String, String), Vec<f64>> = BTreeMap::new();
     for Run { result, .. } in runs.iter().rev().filter(|run| run.result.is_result()) {
         // A trend spans versions, but not products or cluster sizes.
@@ -44,15 +56,18 @@ pub(super) fn section(runs: &[Run]) -> String {
         let values = by_load.entry((summary::load_line(result), machine, setup)).or_default();
         values.extend(result.latency.end_to_end.p99_ms);
     }
-    let mut out = String::new();
+    let mut out = Html::default();
     for ((load, machine, _), values) in by_load.iter().filter(|(_, all)| all.len() >= TREND_MIN) {
         let mut chart = Chart::new("End-to-end p99 by run", "run, oldest first", "ms");
         let change = change_point(values);
         chart.shaded.extend(change.map(|at| (at as f64 + 0.5, values.len() as f64, "fault")));
         chart.shade_labels.push(("fault", "after a significant change"));
         let points = values.iter().enumerate().map(|(at, ms)| (at as f64 + 1.0, *ms)).collect();
-        out += &format!("<h3>{}</h3><p class=\"lead\">{}</p>", escape(load), escape(machine));
-        out += &lines(&chart, &[Line::new("end-to-end p99", points)]);
+        out += Html::of(Trend {
+            load,
+            machine,
+            chart: lines(&chart, &[Line::new("end-to-end p99", points)]),
+        });
     }
     out
 }

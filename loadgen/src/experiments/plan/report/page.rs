@@ -2,11 +2,11 @@
 
 use super::choices::Plan;
 use super::section::Section;
-use crate::report::charts::escape;
-use crate::report::html;
+use crate::report::html::{self, Html};
+use askama::Template;
 
 /// The bill, the margins and the settings stand side by side, so that they fit the first screen.
-const STYLE: &str = "<style>\
+const STYLE: &str = "\
 body{max-width:1240px;margin:.7em auto;font-size:14px;line-height:1.4}p:empty{display:none}\
 .summary p{margin:.25em 0;padding:.1em .6em;border-left:4px solid transparent}\
 .summary .Design{background:var(--tint);border-color:#0072b2}.summary .Warning{border-color:#e69f00}\
@@ -15,20 +15,21 @@ body{max-width:1240px;margin:.7em auto;font-size:14px;line-height:1.4}p:empty{di
 .columns pre{font-size:11.5px;line-height:1.25;margin:.5em 0;overflow-wrap:anywhere}\
 .columns section:first-child tr:last-child{font-weight:700}\
 :is(.pairs,.prose) :is(td,th):last-child{text-align:left;min-width:16em;overflow-wrap:anywhere}\
-.prose td:not(:last-child){white-space:nowrap}</style>";
+.prose td:not(:last-child){white-space:nowrap}";
 
-pub(super) fn of(plan: &Plan<'_>, first: &[Section], settings: &str, rest: &[Section]) -> String {
-    let title = format!("{}: {} a month", plan.title(), plan.design.price_text());
-    let mut body = format!("{STYLE}<h1>{}</h1><div class=\"summary\">", escape(&title));
-    for (label, text) in plan.lines() {
-        body += &format!("<p class=\"{label}\"><b>{label}.</b> {}</p>", escape(&text));
-    }
-    body += "</div><div class=\"columns\">";
-    body.extend(first.iter().map(|section| format!("<section>{}</section>", section.html())));
-    body += &format!(
-        "<section><h2>Settings</h2><pre>{}</pre></section></div>",
-        settings.lines().map(escape).collect::<Vec<_>>().join("\n")
-    );
-    body.extend(rest.iter().map(Section::html));
-    html::page(&title, &body)
+#[derive(Template)]
+#[template(path = "plan/page.html")]
+struct Page<'p> {
+    title: &'p str,
+    /// The label and the text of each line of the summary.
+    lines: Vec<(&'static str, String)>,
+    first: &'p [Section],
+    settings: &'p str,
+    rest: &'p [Section],
+}
+
+pub(super) fn of(plan: &Plan<'_>, first: &[Section], settings: &str, rest: &[Section]) -> Html {
+    let title = &format!("{}: {} a month", plan.title(), plan.design.price_text());
+    let (lines, settings) = (plan.lines(), settings.trim_end());
+    html::page(title, STYLE, Page { title, lines, first, settings, rest })
 }

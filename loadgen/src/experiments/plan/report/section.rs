@@ -1,10 +1,11 @@
 //! A part of a plan: a heading, an explanation and a table, in each output format.
 
-use crate::report::charts::escape;
 use crate::report::markdown;
+use askama::Template;
 use model::text::printable;
 
-#[derive(Default)]
+#[derive(Default, Template)]
+#[template(path = "plan/section.html")]
 pub(super) struct Section {
     pub(super) title: String,
     pub(super) lead: String,
@@ -13,6 +14,8 @@ pub(super) struct Section {
     /// Whether the last column holds prose, which a narrow page moves below the row.
     pub(super) ends_in_prose: bool,
 }
+
+impl askama::filters::HtmlSafe for Section {}
 
 impl Section {
     pub(super) fn new(title: &str, lead: &str, head: &[&str], rows: Vec<Vec<String>>) -> Self {
@@ -30,24 +33,13 @@ impl Section {
         format!("## {}\n\n{lead}\n\n{table}", self.title)
     }
 
-    pub(super) fn html(&self) -> String {
-        let row = |tag: &str, cells: &[String]| {
-            let cell = |text: &String| format!("<{tag}>{}</{tag}>", escape(text));
-            format!("<tr>{}</tr>", cells.iter().map(cell).collect::<String>())
-        };
-        let class = match (self.ends_in_prose, self.head.len()) {
+    /// The CSS class of the table.
+    fn class(&self) -> &'static str {
+        match (self.ends_in_prose, self.head.len()) {
             (true, 2) => "pairs",
             (true, _) => "prose",
             (false, _) => "figures",
-        };
-        format!(
-            "<h2>{}</h2><p>{}</p><div class=\"scroll\"><table class=\"{class}\"><thead>{}</thead>\
-             <tbody>{}</tbody></table></div>",
-            self.title,
-            escape(&self.lead),
-            row("th", &self.head),
-            self.rows.iter().map(|cells| row("td", cells)).collect::<String>(),
-        )
+        }
     }
 
     /// Renders the title and the table as plain text for the terminal.
