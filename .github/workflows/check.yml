@@ -86,12 +86,9 @@ jobs:
           cache: false
       - if: contains(matrix.parts, 'arm64')
         run: rustup target add aarch64-unknown-linux-gnu
-      - name: Install cargo-audit and the advisory database
+      - name: Fetch the advisory database
         if: contains(matrix.parts, 'audit')
-        run: |
-          cargo install --locked cargo-audit
-          git clone --depth 1 https://github.com/RustSec/advisory-db "$RUNNER_TEMP/advisory-db"
-          echo "WEIR_ADVISORY_DB=$RUNNER_TEMP/advisory-db" >> "$GITHUB_ENV"
+        run: cargo install --locked --debug cargo-deny@0.19.0 && cargo deny fetch db
       # The tests install SeaweedFS, Compose and Helm with it.
       - uses: mamba-org/setup-micromamba@v2
         with:

@@ -13,7 +13,7 @@ use crate::release::{arm64, image, install_test};
 use crate::support::kafka;
 use crate::support::steps::Done;
 use crate::tools::install::{self, Tool, tool};
-use crate::tools::{crates, debian, engines, kubernetes, node, python};
+use crate::tools::{cargo_plugins, crates, debian, engines, kubernetes, node, python};
 use crate::verbs::{Verb, Xtask};
 use clap::Parser as _;
 
@@ -26,8 +26,8 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
         Verb::DenyIoUring { .. } | Verb::Dist { .. } | Verb::ImageLicences | Verb::Tidy => {
             return None;
         }
-        Verb::Audit
-        | Verb::Isolated { .. }
+        Verb::Audit => vec![tool(cargo_plugins::deny)],
+        Verb::Isolated { .. }
         | Verb::Attack
         | Verb::Sim { .. }
         | Verb::Kill { .. }
@@ -39,9 +39,13 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
         Verb::Check(options) => return Some(of_check(options)),
         Verb::ImageTest { .. } => of_image_test(),
         Verb::Kubernetes { .. } => of_kubernetes(),
-        Verb::DebTest { .. } => vec![tool(image::download_packages)],
+        Verb::DebTest { .. } => vec![tool(image::download_packages), tool(cargo_plugins::deb)],
         Verb::InstallTest => {
-            vec![tool(image::download_packages), tool(install_test::install_from_git)]
+            vec![
+                tool(image::download_packages),
+                tool(install_test::install_from_git),
+                tool(cargo_plugins::deb),
+            ]
         }
         Verb::Arm64 => vec![tool(arm64::install)],
         Verb::Compat { suite: None, .. } => {
@@ -149,7 +153,7 @@ fn of_check(options: &check::Options) -> Vec<Tool> {
         // The Debian packages come first, because other installers need them, such as npm, and
         // because they decide which subcommands can run.
         install::all(options.runs_all_tests().then(|| tool(debian::of_tests)).as_slice());
-        let mut tools = vec![tool(crates::of_checkout)];
+        let mut tools = vec![tool(crates::of_checkout), tool(cargo_plugins::nextest)];
         tools.extend(options.lints().then(|| tool(python_lint::install)));
         tools.extend(options.lints().then(|| tool(javascript_lint::install)));
         for line in options.verbs() {

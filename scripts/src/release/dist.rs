@@ -31,7 +31,8 @@ pub(crate) fn package(built: &Path) -> Result<PathBuf, String> {
     let version = steps::output(&text(&built.join("weir")), &["--version"])?;
     let name = format!("{}-{platform}", version.replace(['(', ')'], "").replace(' ', "-"));
     let dist = top().join("target/dist");
-    let stage = dist.join(&name);
+    // The assets of the Debian package name this directory too.
+    let stage = dist.join("stage");
     let _ = std::fs::remove_dir_all(&stage);
     for program in PROGRAMS {
         let staged = stage.join("bin").join(program);
@@ -47,17 +48,28 @@ pub(crate) fn package(built: &Path) -> Result<PathBuf, String> {
     }
     let docs = stage.join("share/doc/weir");
     write(&docs.join("THIRD-PARTY-LICENSES"), &licences::of_programs(&PROGRAMS, &platform)?)?;
-    for file in ["LICENSE", "README.md"] {
+    for file in ["LICENSE", "README.md", "CHANGELOG.md"] {
         std::fs::copy(top().join(file), docs.join(file)).map_err(|e| format!("{file}: {e}"))?;
     }
     let archive = dist.join(format!("{name}.tar.gz"));
     let owner = ["--owner=0", "--group=0", "--numeric-owner", "--mode=u=rwX,go=rX", "--sort=name"];
     steps::run(
         "tar",
-        &[&owner[..], &["-C", &text(&dist), "-czf", &text(&archive), &name]].concat(),
+        &[
+            &owner[..],
+            &[
+                "-C",
+                &text(&dist),
+                &format!("--transform=s,^stage,{name},"),
+                "-czf",
+                &text(&archive),
+                "stage",
+            ],
+        ]
+        .concat(),
     )?;
     if deb::can_build() {
-        write_checksum(&deb::build(&stage, &dist)?)?;
+        write_checksum(&deb::build(built, &dist)?)?;
     }
     let _ = std::fs::remove_dir_all(&stage);
     write_checksum(&archive)?;

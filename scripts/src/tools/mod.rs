@@ -2,6 +2,7 @@
 //!
 //! In: the package registries. Out: tools in `target/compat`, and Debian packages. Never: a test.
 
+pub(crate) mod cargo_plugins;
 pub(crate) mod conda;
 pub(crate) mod crates;
 pub(crate) mod debian;
