@@ -194,7 +194,7 @@ impl RevocationLists {
     }
 
     /// Remembers the series that only `previous` has, so that they cannot return with older CRLs.
-    pub(super) fn succeeding(mut self, previous: Option<&Self>) -> Self {
+    pub(super) fn with_series_of(mut self, previous: Option<&Self>) -> Self {
         let own = Vec::from_iter(self.editions());
         let earlier = previous.into_iter().flat_map(Self::editions);
         self.absent =

@@ -111,7 +111,7 @@ impl Truststore {
             Ok(lists)
         });
         let lists = problems.or_previous(read, || Some(applied(Arc::clone(&loaded?.lists))))?;
-        Ok(Self { revocation_lists: Some(lists.succeeding(loaded)), ..store })
+        Ok(Self { revocation_lists: Some(lists.with_series_of(loaded)), ..store })
     }
 
     /// The trust anchors, and the intermediates of the keystore that lead to one of them.

@@ -134,11 +134,15 @@ const LARGE_BATCHES: Load = Load {
 };
 /// Kafka handles one request of a connection at a time, so one producer would wait for each fsync in
 /// turn. The linger is the default of Kafka's Java producer.
-pub(crate) const SEVERAL: Load = Load { rate: 10_000, linger_ms: 5, producers: 8, ..WIDE };
-pub(crate) const SEVERAL_WITH_FSYNC: Load =
-    Load { name: WITH_FSYNC.name, title: WITH_FSYNC.title, fsync: Fsync::Both, ..SEVERAL };
-pub(crate) const SEVERAL_WITHOUT_FSYNC: Load =
-    Load { name: WITHOUT_FSYNC.name, title: WITHOUT_FSYNC.title, fsync: Fsync::Neither, ..SEVERAL };
+pub(crate) const EIGHT_PRODUCERS: Load = Load { rate: 10_000, linger_ms: 5, producers: 8, ..WIDE };
+pub(crate) const EIGHT_PRODUCERS_WITH_FSYNC: Load =
+    Load { name: WITH_FSYNC.name, title: WITH_FSYNC.title, fsync: Fsync::Both, ..EIGHT_PRODUCERS };
+pub(crate) const EIGHT_PRODUCERS_WITHOUT_FSYNC: Load = Load {
+    name: WITHOUT_FSYNC.name,
+    title: WITHOUT_FSYNC.title,
+    fsync: Fsync::Neither,
+    ..EIGHT_PRODUCERS
+};
 
 pub(crate) const HEADLINE: &[Load] = &[DEFAULT, LIGHT, WITH_FSYNC, WITHOUT_FSYNC, CATCH_UP];
 pub(crate) const WAITING_PRODUCERS: &[Load] = &[

@@ -62,14 +62,14 @@ pub(crate) const SUITES: &[Suite] = &[
         name: "producers",
         title: "The highest sustained rate and the tail latency, with several producers",
         method: Method::HighestRate,
-        loads: &[loads::SEVERAL_WITH_FSYNC, loads::SEVERAL_WITHOUT_FSYNC],
+        loads: &[loads::EIGHT_PRODUCERS_WITH_FSYNC, loads::EIGHT_PRODUCERS_WITHOUT_FSYNC],
         ..ONE_NODE
     },
     Suite {
         name: "gp3",
         title: "One node on a modelled gp3 volume",
         method: Method::OnGp3,
-        loads: &[loads::SEVERAL_WITH_FSYNC, loads::SEVERAL],
+        loads: &[loads::EIGHT_PRODUCERS_WITH_FSYNC, loads::EIGHT_PRODUCERS],
         ..ONE_NODE
     },
     Suite {

@@ -2,7 +2,9 @@
 
 use crate::bench::comparison::fairness::Metric;
 use crate::bench::comparison::loads::{CATCH_UP, DEFAULT, LIGHT, Load, WITH_FSYNC};
-use crate::bench::comparison::loads::{SEVERAL, SEVERAL_WITH_FSYNC, SEVERAL_WITHOUT_FSYNC};
+use crate::bench::comparison::loads::{
+    EIGHT_PRODUCERS, EIGHT_PRODUCERS_WITH_FSYNC, EIGHT_PRODUCERS_WITHOUT_FSYNC,
+};
 use crate::bench::comparison::rows::{Comparison, Row};
 use crate::bench::comparison::suites::HEADLINE_ROUNDS;
 use crate::bench::spread::{Spread, figure};
@@ -22,16 +24,16 @@ pub(crate) const HEADLINES: [Headline; 3] = [
         suite: "producers",
         remark: ", several producers",
         rows: &[
-            (Metric::HIGHEST_RATE, SEVERAL_WITH_FSYNC),
-            (Metric::HIGHEST_RATE, SEVERAL_WITHOUT_FSYNC),
-            (Metric::P99, SEVERAL_WITH_FSYNC),
-            (Metric::P99, SEVERAL_WITHOUT_FSYNC),
+            (Metric::HIGHEST_RATE, EIGHT_PRODUCERS_WITH_FSYNC),
+            (Metric::HIGHEST_RATE, EIGHT_PRODUCERS_WITHOUT_FSYNC),
+            (Metric::P99, EIGHT_PRODUCERS_WITH_FSYNC),
+            (Metric::P99, EIGHT_PRODUCERS_WITHOUT_FSYNC),
         ],
     },
     Headline {
         suite: "gp3",
         remark: ", several producers, **modelled gp3 disk**",
-        rows: &[(Metric::P99, SEVERAL_WITH_FSYNC), (Metric::P99, SEVERAL)],
+        rows: &[(Metric::P99, EIGHT_PRODUCERS_WITH_FSYNC), (Metric::P99, EIGHT_PRODUCERS)],
     },
     Headline {
         suite: "kafka",
