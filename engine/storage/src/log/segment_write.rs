@@ -325,11 +325,9 @@ impl Log {
         {
             let mut state = self.state.borrow_mut();
             assert!(end <= state.segments[index].end, "the write ends within the segment");
-            assert_eq!(state.positions.written().position, from, "writes continue each other");
-            assert!(
-                state.positions.written().offset <= ends_at,
-                "the written offset never decreases"
-            );
+            let written = state.positions.written();
+            assert_eq!(written.position, from, "writes continue each other");
+            assert!(written.offset <= ends_at, "the written offset never decreases");
             assert!(u64::from(end) <= state.segments[index].allocated, "no write grows a file");
             state.segments[index].index_written(from, end);
             state.segments[index].unpublish(end);

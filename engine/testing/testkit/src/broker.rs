@@ -1,13 +1,14 @@
 //! One `weir serve` process with its directory, its log and its addresses.
 
 use crate::process::LISTENING;
-use crate::{Command, HANG_TIMEOUT, Process, TempDir, eventually, try_eventually};
+use crate::{Command, HANG_TIMEOUT, Process, eventually, temp_dir, try_eventually};
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
+use tempfile::TempDir;
 
 /// A test that panics shows this many lines from the end of each broker's log.
 const SHOWN_LINES: usize = 50;
@@ -60,7 +61,7 @@ impl From<StartError> for String {
 impl Broker {
     /// A stopped broker with a temporary directory.
     pub fn new(program: impl AsRef<Path>) -> Self {
-        Self::in_temporary(program, crate::temp_dir())
+        Self::in_temporary(program, temp_dir())
     }
 
     /// A stopped broker that owns `home`.

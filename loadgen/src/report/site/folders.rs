@@ -75,7 +75,7 @@ impl Folder {
             url: String,
             title: &'i str,
         }
-        self.has_chart.then(|| Html::of(Image { url: self.url(), title })).unwrap_or_default()
+        if self.has_chart { Html::of(Image { url: self.url(), title }) } else { Html::default() }
     }
 
     /// The first paragraph of the README.
