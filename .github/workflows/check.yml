@@ -28,6 +28,10 @@ jobs:
           # The gate builds the last release, to compare instruction counts.
           fetch-depth: 0
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt --no-self-update
+      # The gate installs cargo-nextest with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       # Root can install packages, mount file systems and create cgroups, so fewer tests are skipped.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" bash .ci/run
       - if: failure()
@@ -73,6 +77,7 @@ jobs:
           - {parts: "suites", budget: 3h}
           - {parts: "audit,fuzz,simulations", budget: 3h}
           - {parts: "mutants", budget: 2h}
+          - {parts: "models", budget: 3h}
           - {parts: "seeds", budget: 2h}
     steps:
       - uses: actions/checkout@v4

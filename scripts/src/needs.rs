@@ -40,13 +40,7 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
         Verb::ImageTest { .. } => of_image_test(),
         Verb::Kubernetes { .. } => of_kubernetes(),
         Verb::DebTest { .. } => vec![tool(image::download_packages), tool(cargo_plugins::deb)],
-        Verb::InstallTest => {
-            vec![
-                tool(image::download_packages),
-                tool(install_test::install_from_git),
-                tool(cargo_plugins::deb),
-            ]
-        }
+        Verb::InstallTest => of_install_test(),
         Verb::Arm64 => vec![tool(arm64::install)],
         Verb::Compat { suite: None, .. } => {
             let old =
@@ -90,6 +84,14 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
     };
     tools.push(tool(crates::of_checkout));
     Some(tools)
+}
+
+fn of_install_test() -> Vec<Tool> {
+    vec![
+        tool(image::download_packages),
+        tool(install_test::install_from_git),
+        tool(cargo_plugins::deb),
+    ]
 }
 
 fn of_scenario(name: &str, options: &scenarios::Options) -> Vec<Tool> {

@@ -1,13 +1,15 @@
 //! Runs `cargo xtask check --quick`, and the gate: the default `cargo xtask check`, which every
 //! change must pass.
 
-use crate::check::jobs::{BUILD_HANG_LIMIT, Job, run_all, run_shown};
+use crate::check::jobs::{BUILD_HANG_LIMIT, Finished, Job, run_shown};
+use crate::check::nextest::{Profile, Run};
 use crate::check::report::{Budgets, Report};
-use crate::check::test_plan::{self, Group, Test, Tier};
+use crate::check::test_plan::{self, Built, Group, PACKAGES};
 use crate::check::{javascript_lint, python_lint, tidy};
 use crate::support::seccomp;
 use crate::support::steps::{self, Done};
 use std::time::Instant;
+use testkit::seeds::RECORDED_ONLY;
 
 /// The time budget in seconds of each step of the default `cargo xtask check`, for a clean clone on
 /// two cores. The simulations run beside the step before them.
@@ -18,8 +20,8 @@ const GATE_BUDGETS: Budgets = &[
     ("ruff and mypy", 5),
     ("eslint", 5),
     ("clippy", 270),
-    ("cargo test", 580),
-    ("build", 15),
+    ("cargo test", 440),
+    ("build", 130),
     (PROCESSES, 280),
     (COMPUTING, 400),
     ("tests that use real time", 100),
@@ -46,6 +48,8 @@ const COMPUTING: &str = "instruction counts, simulations and slow unit tests (in
 pub(crate) const CLIENT_VERBS: [&[&str]; 3] = [&["compat"], &["procedures"], &["configurations"]];
 /// The xtask subcommand that compares instruction counts with the last release.
 pub(crate) const INSTRUCTIONS: &[&str] = &["bench", "--instructions"];
+/// With this variable, the tests start each broker as a KRaft cluster of one node.
+pub(crate) const CLUSTER_OF_ONE: &str = "WEIR_CLUSTER_OF_ONE";
 /// A commit in which clippy found nothing in `benches/comparators`.
 const COMPARATORS_LINTED_AT: &str = "737e7f57";
 
@@ -58,17 +62,17 @@ pub(crate) fn run_quick() -> Done {
     let mut report = Report::of_check(QUICK_BUDGETS);
     // Run clippy beside the other lints: after a small change, each mostly uses only one core.
     let (started, clippy) = (Instant::now(), clippy(false));
-    let tests = std::thread::scope(|scope| {
+    let built = std::thread::scope(|scope| {
         let clippy = scope.spawn(|| (clippy.run(), started.elapsed()));
         lint_sources(&mut report);
         let (linted, elapsed) = clippy.join().expect("jobs do not panic");
         report.background_step("clippy", elapsed, vec![linted]);
         build_unless_failed(&mut report)
     });
-    if let Some(tests) = tests {
-        let jobs: Vec<Job> = tests.iter().filter(|test| test.is_quick()).map(Test::job).collect();
-        run_step(&mut report, "unit tests and main requests", &jobs, 2 * cores());
-        let others = tests.len() - jobs.len();
+    if let Some(Built { tests, .. }) = built {
+        let quick: Vec<_> = tests.iter().filter(|test| test.is_quick()).collect();
+        let others = tests.len() - quick.len();
+        run_step(&mut report, "unit tests and main requests", || Run::of(quick, 2 * cores()).run());
         report.skip(format!("{others} slower tests and the real clients: `cargo xtask check`"));
     }
     report.finish()
@@ -80,44 +84,68 @@ pub(crate) fn run(without_compat: bool) -> Done {
     let mut report = Report::of_check(GATE_BUDGETS);
     lint_sources(&mut report);
     if !report.has_failures() {
-        run_step(&mut report, "clippy", &[clippy(have_comparators_changed())], 1);
+        run_step(&mut report, "clippy", || [clippy(have_comparators_changed()).run()]);
     }
     if !report.has_failures() {
         report.step("cargo test", |_| run_shown("cargo", &["test"], BUILD_HANG_LIMIT));
     }
-    let Some(tests) = build_unless_failed(&mut report) else { return report.finish() };
-    let jobs_of = |group: Group| {
-        tests
-            .iter()
-            .filter(move |test| (test.tier, test.group()) == (Tier::Gate, group))
-            .map(Test::job)
-    };
-    let seeds = test_plan::gate_seed_jobs(&tests, &testkit::seeds::failed_seeds()?);
-    let computing = jobs_of(Group::Simulation).chain(seeds).map(Job::at_low_priority);
-    // This job is the longest, so it comes first. It lowers the priority of its build itself.
-    let computing = [prebuilt(INSTRUCTIONS)].into_iter().chain(computing);
-    // Some unit tests use real timers, so they keep their priority, and come last.
-    let computing: Vec<Job> = computing.chain(jobs_of(Group::Unit)).collect();
-    let mut processes = Vec::new();
-    match without_compat {
-        true => report.skip("real clients: --without-compat was given".to_owned()),
-        false => processes.extend(CLIENT_VERBS.map(prebuilt)),
+    let Some(built) = build_unless_failed(&mut report) else { return report.finish() };
+    let verbs = if without_compat { &[][..] } else { &CLIENT_VERBS };
+    if without_compat {
+        report.skip("real clients: --without-compat was given".to_owned());
     }
-    processes.extend(jobs_of(Group::Process));
-    processes.extend(test_plan::gate_jobs_as_cluster_of_one(&tests));
-    processes.extend(epoll_jobs(&mut report, test_plan::on_epoll_in_gate(&tests)));
-    let real_time: Vec<Job> = jobs_of(Group::RealTime).collect();
-    // The tests that start processes mostly wait, so the other jobs get the idle processor time.
+    let can_deny = can_deny_io_uring(&mut report);
+    // The tests that start processes mostly wait, so the others get the idle processor time.
     std::thread::scope(|scope| {
         let started = Instant::now();
-        let computed = scope.spawn(move || (run_all(&computing, cores()), started.elapsed()));
-        run_step(&mut report, PROCESSES, &processes, 2 * cores() + 1);
-        let (jobs, elapsed) = computed.join().expect("jobs do not panic");
-        report.background_step(COMPUTING, elapsed, jobs);
+        // This job lowers the priority of its build itself.
+        let counted = scope.spawn(|| prebuilt(INSTRUCTIONS).run());
+        let computed = scope.spawn(|| compute(&built));
+        let clients = scope.spawn(|| Vec::from_iter(verbs.iter().map(|verb| prebuilt(verb).run())));
+        let joined = "jobs do not panic";
+        run_step(&mut report, PROCESSES, || {
+            run_processes(&built, can_deny).into_iter().chain(clients.join().expect(joined))
+        });
+        let mut jobs = computed.join().expect(joined);
+        jobs.push(counted.join().expect(joined));
+        report.background_step(COMPUTING, started.elapsed(), jobs);
     });
-    run_step(&mut report, "tests that use real time", &real_time, 2 * cores() + 1);
-    run_step(&mut report, "work counts", &[prebuilt(&["bench", "--counts"])], 1);
+    run_step(&mut report, "tests that use real time", || {
+        left(&built, Group::RealTime, 2 * cores() + 1).run()
+    });
+    run_step(&mut report, "work counts", || [prebuilt(&["bench", "--counts"]).run()]);
     report.finish()
+}
+
+/// The tests of a group that `cargo test` leaves to the gate.
+fn left(built: &Built, group: Group, threads: usize) -> Run<'_> {
+    Run::of(
+        built.tests.iter().filter(|test| test.is_left_to_gate() && test.group() == group),
+        threads,
+    )
+}
+
+fn compute(built: &Built) -> Vec<Finished> {
+    let seeded = built.tests.iter().filter(|test| test.has_many_seeds());
+    let runs = [
+        left(built, Group::Simulation, cores()).at_low_priority(),
+        Run::of(seeded, cores()).env(RECORDED_ONLY, 1).at_low_priority(),
+        // Some unit tests use real timers, so they keep their priority, and come last.
+        left(built, Group::Unit, cores()),
+    ];
+    let tests = runs.into_iter().flat_map(|run| run.profile(Profile::Background).run());
+    tests.chain(built.benchmark_jobs().map(|job| job.run())).collect()
+}
+
+fn run_processes(built: &Built, can_deny_io_uring: bool) -> Vec<Finished> {
+    let threads = 2 * cores();
+    let on_epoll = test_plan::on_epoll_in_gate(&built.tests).filter(|_| can_deny_io_uring);
+    let runs = [
+        left(built, Group::Process, threads),
+        Run::of(test_plan::as_cluster_of_one_in_gate(&built.tests), threads).env(CLUSTER_OF_ONE, 1),
+        Run::of(on_epoll, threads).without_io_uring(),
+    ];
+    runs.iter().flat_map(Run::run).collect()
 }
 
 /// The `comparators` benchmark adds 42 crates and changes the features of others, so the gate lints
@@ -127,7 +155,7 @@ fn have_comparators_changed() -> bool {
 }
 
 pub(crate) fn clippy(with_comparators: bool) -> Job {
-    let packages = if with_comparators { "--workspace" } else { "" };
+    let packages = if with_comparators { "--workspace".to_owned() } else { PACKAGES.join(" ") };
     let line = format!("clippy {packages} --all-targets --quiet -- -D warnings");
     Job::new("clippy", "cargo", &line.split_whitespace().collect::<Vec<_>>())
 }
@@ -138,22 +166,19 @@ pub(crate) fn prebuilt(args: &[&str]) -> Job {
     Job::xtask(args).env(steps::PROGRAMS_ARE_BUILT, 1)
 }
 
-/// Returns jobs that run `tests` with io_uring denied by a seccomp filter, so that they use epoll.
-/// If the filter is not supported, it reports a skip and returns no jobs.
-pub(crate) fn epoll_jobs<'t>(
-    report: &mut Report,
-    tests: impl Iterator<Item = &'t Test>,
-) -> Vec<Job> {
-    if let Err(why) = seccomp::check_support() {
-        report.skip(format!("tests under a filter that denies io_uring: {why}"));
-        return Vec::new();
-    }
-    tests.map(|test| test.job().without_io_uring()).collect()
+/// Whether a seccomp filter can make tests use epoll. If not, it reports a skip.
+pub(crate) fn can_deny_io_uring(report: &mut Report) -> bool {
+    let skip = |why| report.skip(format!("tests under a filter that denies io_uring: {why}"));
+    seccomp::check_support().map_err(skip).is_ok()
 }
 
-pub(crate) fn run_step(report: &mut Report, name: &str, jobs: &[Job], width: usize) {
+pub(crate) fn run_step<I: IntoIterator<Item = Finished>>(
+    report: &mut Report,
+    name: &str,
+    run: impl FnOnce() -> I,
+) {
     report.step(name, |report| {
-        report.record(run_all(jobs, width));
+        report.record(run().into_iter().collect());
         Ok(())
     });
 }
@@ -165,7 +190,7 @@ fn lint_sources(report: &mut Report) {
     report.step("eslint", javascript_lint::run);
 }
 
-pub(crate) fn build_unless_failed(report: &mut Report) -> Option<Vec<Test>> {
+pub(crate) fn build_unless_failed(report: &mut Report) -> Option<Built> {
     if report.has_failures() {
         report.skip("the remaining steps, because an earlier step failed".to_owned());
         return None;

@@ -1,19 +1,19 @@
-//! Runs commands in parallel, each with a hang limit and its output in a log file.
+//! Runs a command that is not a test, such as a build or a subcommand, with a hang limit and its output
+//! in a log file.
 
 use crate::support::seccomp;
 use crate::support::steps::{self, Done, NOTHING_CHECKED, top};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use testkit::Command;
 
 /// The hang limit of a job that sets no other. No job is expected to come close to its limit.
-pub(crate) const HANG_LIMIT: Duration = Duration::from_secs(20 * 60);
+const HANG_LIMIT: Duration = Duration::from_secs(20 * 60);
 /// The hang limit of a command that may compile the workspace from scratch.
 pub(crate) const BUILD_HANG_LIMIT: Duration = Duration::from_secs(60 * 60);
-/// The hang limit of the long check's subcommands and of its longest tests.
+/// The hang limit of the long check's subcommands.
 pub(crate) const LONG_HANG_LIMIT: Duration = Duration::from_secs(120 * 60);
 /// Jobs that take longer are printed with their time.
 const SLOW: Duration = Duration::from_secs(20);
@@ -30,8 +30,6 @@ pub(crate) struct Job {
     env: Vec<(&'static str, String)>,
     dir: PathBuf,
     denies_io_uring: bool,
-    /// The job does not start after this time.
-    deadline: Option<Instant>,
     hang_limit: Duration,
     /// The command line that a developer types for this job, if it is not the program itself.
     repeated_by: Option<String>,
@@ -44,8 +42,6 @@ pub(crate) enum Status {
     Failed(String),
     /// The job was killed at this hang limit, which is a failure.
     Hung(Duration),
-    /// The job did not start, because the time budget had run out.
-    OutOfBudget,
     /// The job checked nothing, because it lacks a tool or a privilege. A test reports this with
     /// `testkit::unavailable`, and a subcommand with `steps::skip_all`.
     Unavailable,
@@ -57,7 +53,7 @@ impl Status {
         match self {
             Self::Failed(why) => Some(why.clone()),
             Self::Hung(limit) => Some(format!("hung, and was killed after {} s", limit.as_secs())),
-            Self::Passed | Self::OutOfBudget | Self::Unavailable => None,
+            Self::Passed | Self::Unavailable => None,
         }
     }
 }
@@ -121,7 +117,6 @@ impl Job {
             env: Vec::new(),
             dir: top(),
             denies_io_uring: false,
-            deadline: None,
             hang_limit: HANG_LIMIT,
             repeated_by: None,
         }
@@ -134,7 +129,7 @@ impl Job {
             .repeated_by(&format!("cargo xtask {}", quoted(args)))
     }
 
-    pub(crate) fn repeated_by(self, line: &str) -> Self {
+    fn repeated_by(self, line: &str) -> Self {
         Self { repeated_by: Some(line.to_owned()), ..self }
     }
 
@@ -159,27 +154,9 @@ impl Job {
         Self { dir: dir.to_owned(), ..self }
     }
 
-    /// Adds a label that tells variants of one command apart.
-    pub(crate) fn labelled(self, label: &str) -> Self {
-        Self { name: format!("{} [{label}]", self.name), ..self }
-    }
-
     /// Runs the job under a seccomp filter that denies io_uring.
     pub(crate) fn without_io_uring(self) -> Self {
-        Self { denies_io_uring: true, ..self }.labelled("epoll")
-    }
-
-    /// Lets the job use only the processor time that other jobs leave.
-    pub(crate) fn at_low_priority(mut self) -> Self {
-        let program = std::mem::replace(&mut self.program, "nice".into());
-        self.args.splice(..0, ["-n".to_owned(), "19".to_owned(), program.display().to_string()]);
-        self
-    }
-
-    /// Skips the job unless it starts before `deadline`. A job that has started is never stopped
-    /// by the deadline, because that would report a hang as a skip.
-    pub(crate) fn starting_before(self, deadline: Instant) -> Self {
-        Self { deadline: Some(deadline), ..self }
+        Self { name: format!("{} [epoll]", self.name), denies_io_uring: true, ..self }
     }
 
     pub(crate) fn hang_limit(self, hang_limit: Duration) -> Self {
@@ -194,7 +171,7 @@ impl Job {
             let word = match status {
                 Status::Passed => "passed",
                 Status::Failed(_) | Status::Hung(_) => "FAILED",
-                Status::OutOfBudget | Status::Unavailable => "ignored",
+                Status::Unavailable => "ignored",
             };
             println!("    {word} in {:.0} s: {}", elapsed.as_secs_f64(), self.name);
         }
@@ -203,19 +180,12 @@ impl Job {
 
     /// Runs the job to its end.
     pub(crate) fn run_quietly(&self) -> Finished {
-        let safe = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
-        let file: String = self.name.chars().map(safe).take(240).collect();
-        let log = logs().join(file + ".log");
-        let started = Instant::now();
-        let (status, output) = if self.deadline.is_some_and(|deadline| deadline <= started) {
-            (Status::OutOfBudget, Vec::new())
-        } else {
-            let status = self.spawn(&log).map(|child| wait(child, self.hang_limit));
-            (status.unwrap_or_else(Status::Failed), std::fs::read(&log).unwrap_or_default())
-        };
+        let (log, started) = (log_of(&self.name), Instant::now());
+        let status = self.spawn(&log).map(|child| wait(child, self.hang_limit));
+        let (status, output) =
+            (status.unwrap_or_else(Status::Failed), std::fs::read(&log).unwrap_or_default());
         let (elapsed, output) = (started.elapsed(), String::from_utf8_lossy(&output).into_owned());
         let status = match status {
-            Status::Failed(_) if is_unavailable(&output) => Status::Unavailable,
             Status::Passed if output.lines().last() == Some(NOTHING_CHECKED) => Status::Unavailable,
             status => status,
         };
@@ -255,9 +225,7 @@ fn wait(mut child: Child, hang_limit: Duration) -> Status {
             Ok(None) => {}
             Err(error) => return Status::Failed(error.to_string()),
         }
-        // Most unit tests end within milliseconds.
-        let pause = started.elapsed() / 8;
-        std::thread::sleep(pause.clamp(Duration::from_micros(500), Duration::from_millis(50)));
+        std::thread::sleep(Duration::from_millis(10));
     }
     kill_tree(child.id());
     let _ = child.wait();
@@ -269,17 +237,10 @@ pub(crate) fn logs() -> PathBuf {
     top().join("target/check/logs")
 }
 
-/// Runs `jobs` in order, `width` at a time.
-pub(crate) fn run_all(jobs: &[Job], width: usize) -> Vec<Finished> {
-    let next = AtomicUsize::new(0);
-    let work = || {
-        let taken = std::iter::from_fn(|| jobs.get(next.fetch_add(1, Ordering::Relaxed)));
-        taken.map(Job::run).collect::<Vec<_>>()
-    };
-    std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..width.max(1)).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().flat_map(|worker| worker.join().expect("jobs do not panic")).collect()
-    })
+/// The log file of a job or a test.
+pub(crate) fn log_of(name: &str) -> PathBuf {
+    let safe = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
+    logs().join(name.chars().map(safe).take(240).collect::<String>() + ".log")
 }
 
 /// Kills a process and its descendants. Jobs stay in the terminal's process group, so that Ctrl-C
@@ -310,33 +271,16 @@ mod tests {
     }
 
     #[test]
-    fn every_job_runs_once_and_keeps_its_status_and_output() {
+    fn job_keeps_its_status_and_output() {
         let jobs = [
             shell("passes", "echo '    skipped: no root'; echo 'nothing skipped: fine'"),
             shell("fails", "echo broken >&2; exit 3"),
             Job::new("self-test missing", "/nonexistent/program", &[]),
         ];
-        let mut finished = run_all(&jobs, 2);
-        finished.sort_by_key(|job| job.name.clone());
-        let [fails, missing, passes] = &finished[..] else { panic!("three results") };
+        let [passes, fails, missing] = jobs.map(|job| job.run());
         assert_eq!((&passes.status, passes.skips()), (&Status::Passed, vec!["no root"]));
         assert!(matches!(fails.status, Status::Failed(_)) && fails.output == "broken\n");
         assert!(matches!(missing.status, Status::Failed(_)));
-    }
-
-    #[test]
-    fn test_that_lacks_a_tool_is_unavailable_but_a_failure_after_a_skip_is_a_failure() {
-        if std::env::var_os("LACKS_TOOL").is_some() {
-            testkit::unavailable("no tool");
-        }
-        let test = std::thread::current().name().unwrap().to_owned();
-        let args = ["--exact", &test, "--nocapture"];
-        let own = Job::new("self-test unavailable", std::env::current_exe().unwrap(), &args);
-        let lacking = own.env("LACKS_TOOL", 1).run();
-        assert_eq!((&lacking.status, lacking.skips()), (&Status::Unavailable, vec!["no tool"]));
-        let failing =
-            shell("skips and fails", "echo 'skipped: kcat'; echo 'x panicked at y'; exit 1");
-        assert!(matches!(failing.run().status, Status::Failed(_)));
     }
 
     #[test]
@@ -358,25 +302,12 @@ mod tests {
     }
 
     #[test]
-    fn hang_fails_however_much_of_the_budget_is_left() {
+    fn hang_fails() {
         let limit = Duration::from_millis(10);
-        let job = shell("hangs", "exec sleep 600").starting_before(Instant::now() + HANG_LIMIT);
+        let job = shell("hangs", "exec sleep 600");
         assert_eq!(job.hang_limit(limit).run().status, Status::Hung(limit));
         assert!(run_shown("sleep", &["600"], limit).unwrap_err().starts_with("hung"));
         assert_eq!(run_shown("true", &[], HANG_LIMIT), Ok(()));
-    }
-
-    #[test]
-    fn budget_prevents_a_start_but_does_not_stop_a_job() {
-        let late = shell("late", "exit 1").starting_before(Instant::now());
-        assert_eq!(late.run().status, Status::OutOfBudget);
-        // The budget doubles until the job starts, so a stalled machine only repeats the attempt.
-        let attempt = |ms: u64| {
-            let job = shell("outlasts its budget", &format!("sleep {}e-3; exit 1", 2 * ms));
-            job.starting_before(Instant::now() + Duration::from_millis(ms)).run().status
-        };
-        let mut statuses = (5..12).map(|power| attempt(1 << power));
-        assert!(statuses.any(|status| matches!(status, Status::Failed(_))));
     }
 
     #[test]

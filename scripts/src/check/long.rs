@@ -1,11 +1,12 @@
 //! `cargo xtask check --long`: the expensive tests, divided into parts that can be selected, and
-//! a time budget after which no job starts.
+//! a time budget after which no step starts.
 
-use crate::check::gate::{self, cores, prebuilt, run_step};
-use crate::check::jobs::{HANG_LIMIT, Job, LONG_HANG_LIMIT, run_all};
+use crate::check::gate::{self, CLUSTER_OF_ONE, cores, prebuilt, run_step};
+use crate::check::jobs::{Job, LONG_HANG_LIMIT};
 use crate::check::mutants;
+use crate::check::nextest::{Profile, Run};
 use crate::check::report::Report;
-use crate::check::test_plan::{self, Group, Test, Tier};
+use crate::check::test_plan::{self, Built, Group, Test, Tier};
 use crate::compat::operations::LAST_RELEASE;
 use crate::support::steps::{self, Done, is_ci, works};
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -55,6 +56,8 @@ pub(crate) enum Part {
     Mutants,
     /// All fixed seeds of the simulations of whole brokers, in which each kind of fault must occur
     Simulations,
+    /// The write policy and the model of `loadgen plan` on fresh seeds, of which a known share may miss
+    Models,
     /// Fresh simulator seeds
     Seeds,
 }
@@ -69,6 +72,7 @@ enum Step {
     Timing,
     Loadgen,
     Simulations,
+    Models,
     Comparators,
     Fuzz,
     Mutants,
@@ -163,6 +167,7 @@ impl Part {
             Self::Audit => vec![Xtask(&["audit"], &[])],
             Self::Fuzz => vec![Step::Fuzz, Xtask(&["fuzz"], &["c++", "openssl"])],
             Self::Mutants => vec![Step::Mutants],
+            Self::Models => vec![Step::Models],
             Self::Seeds => vec![Step::Seeds],
         }
     }
@@ -201,6 +206,7 @@ pub(crate) fn verbs(parts: &[Part], has: fn(&str) -> bool) -> Vec<&'static [&'st
         | Step::Timing
         | Step::Loadgen
         | Step::Simulations
+        | Step::Models
         | Step::Comparators
         | Step::Fuzz
         | Step::Mutants
@@ -213,7 +219,9 @@ pub(crate) fn verbs(parts: &[Part], has: fn(&str) -> bool) -> Vec<&'static [&'st
 /// starts after the build.
 pub(crate) fn run(parts: &[Part], budget: Duration, mutants: Option<&str>) -> Done {
     let mut report = Report::of_check(&[]);
-    let Some(tests) = gate::build_unless_failed(&mut report) else { return report.finish() };
+    let Some(built) = gate::build_unless_failed(&mut report) else { return report.finish() };
+    let tests = &built.tests;
+    let of_tier = |tier, threads| Run::of(tests.iter().filter(|test| test.tier == tier), threads);
     let seed = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let deadline = Instant::now() + budget;
     for (part, step) in schedule(parts, seed) {
@@ -225,15 +233,40 @@ pub(crate) fn run(parts: &[Part], budget: Duration, mutants: Option<&str>) -> Do
                 Some(need) => report.skip(format!("{}: it needs {need}", args.join(" "))),
                 None => run_long_job(report, prebuilt(args), deadline),
             },
-            Step::Backends => run_on_both_backends(report, &tests, deadline),
-            Step::PowerCut => run_tier(report, &tests, Tier::PowerCut, cores(), deadline),
-            Step::Timing => run_tier(report, &tests, Tier::Timing, cores(), deadline),
-            Step::Loadgen => run_tier(report, &tests, Tier::Loadgen, 1, deadline),
-            Step::Simulations => run_tier(report, &tests, Tier::Simulations, cores(), deadline),
+            Step::Backends => run_on_both_backends(report, &built, deadline),
+            Step::PowerCut => run_tests(
+                report,
+                "power cuts",
+                of_tier(Tier::PowerCut, cores()).profile(Profile::Long),
+                deadline,
+            ),
+            Step::Timing => run_tests(report, "timing", of_tier(Tier::Timing, cores()), deadline),
+            Step::Loadgen => run_tests(report, "loadgen", of_tier(Tier::Loadgen, 1), deadline),
+            Step::Simulations => run_tests(
+                report,
+                "simulations",
+                of_tier(Tier::Simulations, cores()).profile(Profile::Long),
+                deadline,
+            ),
+            Step::Models => run_tests(
+                report,
+                "models",
+                of_tier(Tier::Models, 1).profile(Profile::Long).env("WEIR_FROM", seed),
+                deadline,
+            ),
             Step::Comparators => run_long_job(report, gate::clippy(true), deadline),
-            Step::Fuzz => run_fuzz_tests(report, &tests, seed, deadline),
+            Step::Fuzz => {
+                let run = Run::of(tests.iter().filter(|test| test.is_fuzz()), cores())
+                    .profile(Profile::Long);
+                run_tests(
+                    report,
+                    "fuzz tests",
+                    run.env("WEIR_SEED", seed).env("WEIR_FUZZ_RUNS", FUZZ_RUNS),
+                    deadline,
+                );
+            }
             Step::Mutants => run_mutants(report, mutants.unwrap_or_default(), share),
-            Step::Seeds => run_seeds(report, &tests, seed, share),
+            Step::Seeds => run_seeds(report, tests, seed, share),
         });
     }
     report.record_unchecked_parts(is_ci());
@@ -253,16 +286,14 @@ fn run_long_job(report: &mut Report, job: Job, deadline: Instant) {
     if Instant::now() >= deadline {
         return report.skip(format!("{name}: the time budget ran out"));
     }
-    run_step(report, &name, &[job.hang_limit(LONG_HANG_LIMIT)], 1);
+    run_step(report, &name, || [job.hang_limit(LONG_HANG_LIMIT).run()]);
 }
 
-fn run_tier(report: &mut Report, tests: &[Test], tier: Tier, width: usize, deadline: Instant) {
-    // One such test runs all seeds of a simulation, or all crash images of a file system.
-    let is_long = matches!(tier, Tier::Simulations | Tier::PowerCut);
-    let limit = if is_long { LONG_HANG_LIMIT } else { HANG_LIMIT };
-    let job = |test: &Test| test.job().hang_limit(limit).starting_before(deadline);
-    let jobs: Vec<Job> = tests.iter().filter(|test| test.tier == tier).map(job).collect();
-    run_step(report, &format!("{tier:?} tests").to_lowercase(), &jobs, width);
+fn run_tests(report: &mut Report, name: &str, run: Run<'_>, deadline: Instant) {
+    if Instant::now() >= deadline {
+        return report.skip(format!("{name}: the time budget ran out"));
+    }
+    run_step(report, name, || run.run());
 }
 
 /// The mutants run in this process, because each of their commands has its own hang limit.
@@ -278,7 +309,8 @@ fn run_mutants(report: &mut Report, only: &str, share: Duration) {
     });
 }
 
-fn run_on_both_backends(report: &mut Report, tests: &[Test], deadline: Instant) {
+fn run_on_both_backends(report: &mut Report, built: &Built, deadline: Instant) {
+    let (tests, can_deny) = (&built.tests, gate::can_deny_io_uring(report));
     for (name, group, width) in [
         ("unit tests", Group::Unit, cores()),
         ("process-level tests", Group::Process, 2 * cores()),
@@ -286,28 +318,14 @@ fn run_on_both_backends(report: &mut Report, tests: &[Test], deadline: Instant) 
         ("loadgen as a program", Group::Exclusive, 1),
     ] {
         let chosen = || tests.iter().filter(|test| test.group() == group && test.does_io());
-        let jobs = gate::epoll_jobs(report, chosen()).into_iter().chain(chosen().map(Test::job));
-        let jobs: Vec<Job> = jobs.map(|job| job.starting_before(deadline)).collect();
-        run_step(report, &format!("{name} on both back ends"), &jobs, width);
+        let on_epoll = Run::of(chosen().filter(|_| can_deny), width).without_io_uring();
+        run_tests(report, &format!("{name} on epoll"), on_epoll, deadline);
+        run_tests(report, name, Run::of(chosen(), width), deadline);
     }
-    let as_cluster = tests.iter().filter_map(Test::job_as_cluster_of_one);
-    let jobs: Vec<Job> = as_cluster.map(|job| job.starting_before(deadline)).collect();
-    run_step(report, "responses of a cluster of one", &jobs, 2 * cores());
-    run_long_job(report, prebuilt(&["compat"]).without_io_uring(), deadline);
-}
-
-fn run_fuzz_tests(report: &mut Report, tests: &[Test], seed: u64, deadline: Instant) {
-    let job = |test: &Test| {
-        let job = test.job().env("WEIR_SEED", seed).env("WEIR_FUZZ_RUNS", FUZZ_RUNS);
-        job.labelled(&format!("WEIR_SEED={seed}"))
-            .hang_limit(LONG_HANG_LIMIT)
-            .starting_before(deadline)
-    };
-    let jobs: Vec<Job> = tests.iter().filter(|test| test.is_fuzz()).map(job).collect();
-    if jobs.is_empty() {
-        return report.skip("fuzz tests: no unit test has `fuzz` in its name".to_owned());
-    }
-    run_step(report, "fuzz tests", &jobs, cores());
+    let as_cluster = Run::of(tests.iter().filter(|test| test.suits_cluster_of_one()), 2 * cores());
+    run_tests(report, "responses of a cluster of one", as_cluster.env(CLUSTER_OF_ONE, 1), deadline);
+    let on_epoll = built.benchmark_jobs().chain([prebuilt(&["compat"])]).filter(|_| can_deny);
+    on_epoll.for_each(|job| run_long_job(report, job.without_io_uring(), deadline));
 }
 
 fn run_seeds(report: &mut Report, tests: &[Test], seed: u64, share: Duration) {
@@ -317,9 +335,12 @@ fn run_seeds(report: &mut Report, tests: &[Test], seed: u64, share: Duration) {
     report.step("fresh seeds", |report| {
         let (until, mut seeds) = (Instant::now() + share, 0);
         while Instant::now() < until {
-            let from = seed + seeds;
-            report.record(run_all(&test_plan::seed_jobs(tests, from)?, cores()));
-            seeds += test_plan::seeds_per_batch();
+            for (test, runs) in test_plan::with_fresh_seeds(tests)? {
+                // A simulation spreads its seeds over the cores.
+                let run = Run::of([test], 1).env("WEIR_FROM", seed + seeds);
+                report.record(run.env("WEIR_RUNS", runs).run());
+                seeds += runs;
+            }
         }
         println!("    ran {seeds} seeds");
         Ok(())

@@ -11,6 +11,7 @@ mod long;
 pub(crate) mod mutant_switches;
 mod mutant_verdicts;
 pub(crate) mod mutants;
+mod nextest;
 pub(crate) mod python_lint;
 mod report;
 mod shared_build;
@@ -36,7 +37,7 @@ pub(crate) struct Options {
     /// Run the expensive proofs instead of the gate
     #[arg(long, conflicts_with = "without_compat")]
     long: bool,
-    /// Start no job of the long check after this time, such as 30m or 2h; the build does not count
+    /// Start no step of the long check after this time, such as 30m or 2h; the build does not count
     #[arg(long, requires = "long", default_value = "30m", value_parser = parse_budget)]
     budget: Duration,
     /// Parts of the long check, separated by commas [default: all, or mutants with --mutants]

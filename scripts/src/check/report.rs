@@ -128,7 +128,6 @@ impl Report {
             match job.status {
                 Status::Passed if skips.is_empty() => self.passed += 1,
                 Status::Passed => self.partly_passed += 1,
-                Status::OutOfBudget => self.skip(format!("{}: the time budget ran out", job.name)),
                 Status::Unavailable | Status::Failed(_) | Status::Hung(_) => {}
             }
             skips.iter().for_each(|reason| self.skip(format!("{}: {reason}", job.name)));
@@ -200,9 +199,9 @@ mod tests {
         let mut report = Report::new(&[]);
         for (part, jobs) in [
             ("audit", vec![job("audit", Status::Passed, "skipped: advisories")]),
-            ("audit", vec![job("late", Status::OutOfBudget, "")]),
+            ("audit", Vec::new()),
             ("kubernetes", vec![job("chart", Status::Unavailable, "skipped: no root")]),
-            ("kubernetes", vec![job("upgrade", Status::OutOfBudget, "")]),
+            ("kubernetes", vec![job("upgrade", Status::Unavailable, "skipped: no helm")]),
             ("timing", Vec::new()),
         ] {
             report.in_part(part, |report| report.record(jobs));
@@ -214,7 +213,7 @@ mod tests {
     #[test]
     fn part_that_checked_nothing_fails_in_ci_and_is_a_skip_elsewhere() {
         let kubernetes = "the part kubernetes checked nothing:\n    chart: no root\n    \
-                          upgrade: the time budget ran out";
+                          upgrade: no helm";
         let timing = "the part timing checked nothing: it has no test";
         assert_eq!(report_of_parts(true).failures, [kubernetes, timing]);
         let local = report_of_parts(false);
@@ -236,11 +235,10 @@ mod tests {
         report.record(vec![
             job("plain", Status::Passed, "ok"),
             job("xfs", Status::Unavailable, "test xfs ... skipped: mkfs.xfs is missing\nok"),
-            job("slow", Status::OutOfBudget, ""),
         ]);
         let summary = report.summary();
         assert!(summary.contains("xfs: mkfs.xfs is missing"), "{summary}");
-        assert!(summary.ends_with("\n1 passed, 0 failed, 2 skipped\n"), "{summary}");
+        assert!(summary.ends_with("\n1 passed, 0 failed, 1 skipped\n"), "{summary}");
         assert!(report.finish().is_ok());
     }
 

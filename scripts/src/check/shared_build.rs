@@ -1,9 +1,10 @@
-//! Checks that `weir` and `loadgen` share one build of the engine, and that xtask and the tests share
-//! one build of their dependencies.
+//! Checks that `weir` and `loadgen` share one build of the engine, and that the gate reuses the builds
+//! of xtask and of `cargo test`.
 //!
 //! Cargo chooses the features of a crate for the packages that a command selects. If they differ for
 //! one crate, it compiles that crate and all its dependents again.
 
+use crate::check::test_plan::PACKAGES;
 use crate::support::steps;
 use std::collections::BTreeSet;
 
@@ -17,10 +18,12 @@ pub(crate) fn complaints() -> Result<Vec<String>, String> {
     // A crate that macros use too is in the first tree twice, which can hide a difference.
     for edges in ["--edges=normal,build", "--edges=normal,no-proc-macro"] {
         let package = |name| tree(&format!("{edges} --package={name}"));
-        let engine = only_crates_of(&package("launcher")?, &package("loadgen")?);
-        complaints.extend(differences(("loadgen", &engine), ("weir", &package("weir")?)));
+        let engine = only_crates_of(&package("launcher")?, &package("weir")?);
+        complaints.extend(differences(("weir", &engine), ("loadgen", &package("loadgen")?)));
         let tests = tree(&format!("{edges},dev"))?;
-        complaints.extend(differences(("xtask", &package("scripts")?), ("cargo test", &tests)));
+        let all = tree(&format!("{edges},dev {}", PACKAGES.join(" ")))?;
+        complaints.extend(differences(("xtask", &package("scripts")?), ("the gate", &all)));
+        complaints.extend(differences(("cargo test", &tests), ("the gate", &all)));
     }
     Ok(complaints)
 }

@@ -1,12 +1,13 @@
-//! Builds the workspace once, lists its tests, and turns them into jobs of one process per test.
+//! Builds the workspace once, lists its tests, and sorts them into tiers and groups.
 //!
 //! A test that `cargo test` ignores names the command that runs it: `#[ignore = "REASON: COMMAND"]`.
 
 use crate::check::jobs::{BUILD_HANG_LIMIT, Job};
 use crate::check::mutants;
+use crate::support::steps::{self, top};
+use crate::tools::cargo_plugins;
+use serde_json::Value;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use testkit::seeds::FailedSeed;
 
 /// Modules of the `process` test binary. The default `cargo xtask check` runs a sample of their
 /// tests a second time, on the epoll back end.
@@ -43,15 +44,14 @@ const QUICK: [&str; 8] = [
 /// The number of additional seeds that each simulation runs in one batch. Each is below the
 /// simulation's default number of seeds; with at least the default, a simulation also asserts how
 /// often every kind of fault occurred.
-const SEEDS: [(&str, u64); 13] = [
+const SEEDS: [(&str, u64); 12] = [
     ("quorum", 2),
-    ("tiered", 1),
+    ("tiered", 2),
     ("bucket", 2),
     ("damage", 8),
     ("replicated", 4),
     ("cluster", 4),
     ("compaction", 2),
-    ("disks", 2),
     ("storage", 40),
     ("node", 40),
     ("groups", 60),
@@ -59,26 +59,20 @@ const SEEDS: [(&str, u64); 13] = [
     ("loadgen", 4),
 ];
 
-/// The arguments of cargo that build what `cargo test` builds, and the criterion benchmarks.
-const BUILD: [&str; 7] = [
-    "test",
-    "--no-run",
-    "--quiet",
-    "--tests",
-    "--bench",
-    "*",
-    "--message-format=json-render-diagnostics",
-];
+/// The packages that a check builds. The comparators need 42 more crates.
+pub(crate) const PACKAGES: [&str; 2] = ["--workspace", "--exclude=comparators"];
+/// The files that describe the build, so that nextest need not call cargo.
+pub(crate) const BINARIES: &str = "target/check/binaries.json";
+pub(crate) const METADATA: &str = "target/check/metadata.json";
 /// The reason of the tests that need processor time when their timers expire.
 const REAL_TIME: &str = "uses real time";
-/// The reason of the tests whose first and recorded seeds also run in the gate. The module of such a
-/// test has the name of its simulation.
+/// The reason of the tests whose first and recorded seeds also run in the gate.
 const MANY_SEEDS: &str = "many seeds";
 
 /// The command that runs a test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tier {
-    /// `cargo test`, which the gate runs too.
+    /// A test without `ignore`. `cargo test` runs those of the default members, and the gate all.
     Plain,
     /// The gate.
     Gate,
@@ -88,6 +82,8 @@ pub(crate) enum Tier {
     Loadgen,
     /// The part `simulations` of the long check.
     Simulations,
+    /// The part `models` of the long check.
+    Models,
     /// The part `backends` of the long check. Each of these tests chooses its own back end.
     PowerCut,
     /// Another command, which sets up a peer for the test.
@@ -102,6 +98,7 @@ impl Tier {
             Some("cargo xtask check --long --parts timing") => Ok(Self::Timing),
             Some("cargo xtask check --long --parts loadgen") => Ok(Self::Loadgen),
             Some("cargo xtask check --long --parts simulations") => Ok(Self::Simulations),
+            Some("cargo xtask check --long --parts models") => Ok(Self::Models),
             Some("cargo xtask check --long --parts backends") => Ok(Self::PowerCut),
             Some("cargo xtask differential" | "docs/operations/object-store.md") => Ok(Self::Other),
             _ => Err(format!(
@@ -115,7 +112,7 @@ impl Tier {
 /// What a test mostly does, which decides how many tests run beside it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Group {
-    /// Unit tests and the criterion benches in test mode.
+    /// Unit tests.
     Unit,
     /// Tests of the deterministic simulator: they use a whole core.
     Simulation,
@@ -131,10 +128,11 @@ pub(crate) enum Group {
 pub(crate) struct Test {
     package: String,
     target: String,
-    /// The test's name, or empty if the whole binary runs as one job, as a criterion bench does.
-    name: String,
-    executable: PathBuf,
-    dir: PathBuf,
+    /// The name by which nextest knows the binary.
+    pub(crate) binary_id: String,
+    pub(crate) name: String,
+    /// Whether `cargo test` builds its package.
+    is_default_member: bool,
     pub(crate) tier: Tier,
     /// The text of its `ignore` attribute, or empty.
     reason: String,
@@ -166,6 +164,16 @@ impl Test {
         matches!(self.tier, Tier::Plain | Tier::Gate)
     }
 
+    /// Whether the gate runs the test after `cargo test`, which does not.
+    pub(crate) fn is_left_to_gate(&self) -> bool {
+        self.tier == Tier::Gate || self.tier == Tier::Plain && !self.is_default_member
+    }
+
+    /// Whether the gate runs the first and the recorded seeds, and the long check the others.
+    pub(crate) fn has_many_seeds(&self) -> bool {
+        self.reason.starts_with(MANY_SEEDS)
+    }
+
     pub(crate) fn is_quick(&self) -> bool {
         self.tier == Tier::Plain && (self.group() == Group::Unit || self.is_in(&QUICK))
     }
@@ -176,37 +184,14 @@ impl Test {
 
     /// Whether the test can use real sockets or files, so that the back end matters.
     pub(crate) fn does_io(&self) -> bool {
-        let packages = [
-            "admin",
-            "benches",
-            "client",
-            "http",
-            "loadgen",
-            "object_store",
-            "runtime",
-            "storage",
-            "weir",
-        ];
-        self.tier != Tier::PowerCut && packages.contains(&self.package.as_str())
+        let packages =
+            ["admin", "client", "http", "loadgen", "object_store", "runtime", "storage", "weir"];
+        ![Tier::PowerCut, Tier::Models].contains(&self.tier)
+            && packages.contains(&self.package.as_str())
     }
 
-    pub(crate) fn job(&self) -> Job {
-        let name = format!("{}/{} {}", self.package, self.target, self.name);
-        let (cargo, args) = match self.name.as_str() {
-            "" => (format!("cargo test --bench {}", self.target), Vec::new()),
-            test => {
-                ("cargo test --tests --".to_owned(), vec!["--include-ignored", "--exact", test])
-            }
-        };
-        let repeat = format!("{cargo} {}", args.join(" "));
-        let job =
-            Job::new(name.trim_end(), &self.executable, &[&args[..], &["--nocapture"]].concat());
-        job.in_dir(&self.dir).repeated_by(repeat.trim_end())
-    }
-
-    pub(crate) fn job_as_cluster_of_one(&self) -> Option<Job> {
-        let job = || self.job().env("WEIR_CLUSTER_OF_ONE", 1).labelled("cluster of one");
-        self.is_in(&AS_CLUSTER_OF_ONE).then(job)
+    pub(crate) fn suits_cluster_of_one(&self) -> bool {
+        self.is_in(&AS_CLUSTER_OF_ONE)
     }
 }
 
@@ -226,85 +211,73 @@ pub(crate) fn on_epoll_in_gate(tests: &[Test]) -> impl Iterator<Item = &Test> {
 
 /// The tests that the default `cargo xtask check` runs a second time against a one-node KRaft
 /// cluster.
-pub(crate) fn gate_jobs_as_cluster_of_one(tests: &[Test]) -> impl Iterator<Item = Job> {
-    sample(tests, &AS_CLUSTER_OF_ONE).filter_map(Test::job_as_cluster_of_one)
+pub(crate) fn as_cluster_of_one_in_gate(tests: &[Test]) -> impl Iterator<Item = &Test> {
+    sample(tests, &AS_CLUSTER_OF_ONE)
 }
 
-/// The first and the recorded seeds of the simulations whose other seeds are in the long check.
-pub(crate) fn gate_seed_jobs(tests: &[Test], failed: &[FailedSeed]) -> Vec<Job> {
-    let jobs_of = |test: &Test| {
-        let simulation = test.name.rsplit("::").nth(1).unwrap_or_default();
-        let recorded = || failed.iter().filter(|failed| failed.simulation == simulation);
-        // Only the whole test expects an open seed to fail.
-        if recorded().any(|failed| failed.open.is_some()) {
-            return vec![test.job()];
-        }
-        let job = |seed| test.job().env("WEIR_SEED", seed).labelled(&format!("seed {seed}"));
-        [0].into_iter().chain(recorded().map(|failed| failed.seed)).map(job).collect()
+/// The test of each simulation that gets fresh seeds, and its number of seeds in one batch.
+pub(crate) fn with_fresh_seeds(tests: &[Test]) -> Result<Vec<(&Test, u64)>, String> {
+    let find = |(simulation, runs): (&str, u64)| {
+        let test = tests.iter().find(|test| test.name == mutants::main_test(simulation));
+        Ok((test.ok_or(format!("no test runs the {simulation} simulation"))?, runs))
     };
-    tests.iter().filter(|test| test.reason.starts_with(MANY_SEEDS)).flat_map(jobs_of).collect()
+    SEEDS.into_iter().map(find).collect()
 }
 
-/// One batch of seeds for every simulation, starting at the seed `from`.
-pub(crate) fn seed_jobs(tests: &[Test], from: u64) -> Result<Vec<Job>, String> {
-    let job = |(simulation, runs): (&str, u64)| {
-        let is_main = |test: &&Test| test.name == mutants::main_test(simulation);
-        let test = tests
+/// The tests and the criterion benchmarks of a build.
+pub(crate) struct Built {
+    pub(crate) tests: Vec<Test>,
+    /// The name and the path of each benchmark's program.
+    benchmarks: Vec<(String, String)>,
+}
+
+impl Built {
+    /// Runs the steps of each benchmark once. They share their set-up and their assertions.
+    pub(crate) fn benchmark_jobs(&self) -> impl Iterator<Item = Job> {
+        self.benchmarks
             .iter()
-            .find(is_main)
-            .ok_or(format!("no test runs the {simulation} simulation"))?;
-        let job = test.job().env("WEIR_FROM", from).env("WEIR_RUNS", runs);
-        Ok(job.labelled(&format!("seeds {from}..{}", from + runs)))
-    };
-    SEEDS.into_iter().map(job).collect()
-}
-
-/// The number of seeds in one batch of `seed_jobs`.
-pub(crate) fn seeds_per_batch() -> u64 {
-    SEEDS.iter().map(|(_, runs)| runs).sum()
-}
-
-/// Builds every test binary and every program of the default members with one cargo command, and
-/// lists the tests that a check can run.
-pub(crate) fn build() -> Result<Vec<Test>, String> {
-    let built = Job::new("test build", "cargo", &BUILD).hang_limit(BUILD_HANG_LIMIT).run_quietly();
-    let (messages, diagnostics): (Vec<_>, Vec<_>) =
-        built.output.lines().partition(|line| line.starts_with("{\""));
-    diagnostics.iter().for_each(|line| eprintln!("{line}"));
-    if let Some(why) = built.status.failure() {
-        return Err(format!("the tests do not compile: {why}"));
+            .map(|(name, path)| Job::new(name, path, &[]).in_dir(&top().join("benches")))
     }
-    let mut tests = Vec::new();
-    for line in messages {
-        let message: serde_json::Value = serde_json::from_str(line).unwrap_or_default();
-        let (Some(executable), Some(manifest), Some(target), Some(true)) = (
-            message["executable"].as_str(),
-            message["manifest_path"].as_str(),
-            message["target"]["name"].as_str(),
-            message["profile"]["test"].as_bool(),
-        ) else {
+}
+
+/// Runs a command that prints JSON, and stores that in `file`.
+fn stored_json(job: Job, file: &str) -> Result<Value, String> {
+    let ended = job.hang_limit(BUILD_HANG_LIMIT).run_quietly();
+    let (json, diagnostics): (Vec<_>, Vec<_>) =
+        ended.output.lines().partition(|line| line.starts_with("{\""));
+    diagnostics.iter().for_each(|line| eprintln!("{line}"));
+    if let Some(why) = ended.status.failure() {
+        return Err(format!("the {} failed: {why}", ended.name));
+    }
+    steps::write(&top().join(file), &json.concat())?;
+    json.concat().parse().map_err(|error| format!("{file}: {error}"))
+}
+
+/// Builds every test binary and every program, and lists the tests that a check can run.
+pub(crate) fn build() -> Result<Built, String> {
+    let list = "nextest list --cargo-quiet --list-type=binaries-only --message-format=json --tests --bench=*";
+    let list: Vec<_> = list.split(' ').chain(PACKAGES).collect();
+    let binaries = stored_json(Job::new("test build", cargo_plugins::nextest()?, &list), BINARIES)?;
+    let metadata = Job::new("list of packages", "cargo", &["metadata", "--format-version=1"]);
+    let metadata = stored_json(metadata, METADATA)?;
+    let defaults = metadata["workspace_default_members"].as_array().ok_or("no default members")?;
+    let (mut tests, mut benchmarks) = (Vec::new(), Vec::new());
+    for (binary_id, binary) in binaries["rust-binaries"].as_object().into_iter().flatten() {
+        let text = |key: &str| binary[key].as_str().unwrap_or_default().to_owned();
+        if binary["kind"] == "bench" {
+            benchmarks.push((binary_id.clone(), text("binary-path")));
             continue;
-        };
-        let dir = Path::new(manifest).parent().ok_or("a manifest is in a directory")?;
-        // The benches of one binary share their set-up and their assertions, so they are one job.
-        let is_bench = message["target"]["kind"][0] == "bench";
-        let package = dir.file_name().unwrap_or_default().to_string_lossy();
-        let names = match is_bench {
-            true => {
-                BTreeMap::from([(String::new(), Some("cargo bench: cargo xtask check".into()))])
-            }
-            false => names_in(executable, dir)?,
-        };
-        for (name, ignored) in names {
+        }
+        for (name, ignored) in names_in(&text("binary-path"))? {
             let tier = ignored.as_deref().map_or(Ok(Tier::Plain), Tier::of_ignored);
             tests.push(Test {
-                tier: tier.map_err(|why| format!("{package}/{target} {name}: {why}"))?,
+                tier: tier.map_err(|why| format!("{binary_id} {name}: {why}"))?,
                 reason: ignored.unwrap_or_default(),
-                package: package.to_string(),
-                target: target.to_owned(),
+                package: binary_id.split("::").next().unwrap_or_default().to_owned(),
+                target: text("binary-name"),
+                binary_id: binary_id.clone(),
                 name,
-                executable: executable.into(),
-                dir: dir.to_owned(),
+                is_default_member: defaults.contains(&binary["package-id"]),
             });
         }
     }
@@ -313,14 +286,14 @@ pub(crate) fn build() -> Result<Vec<Test>, String> {
     let modules = [&ON_EPOLL[..], &AS_CLUSTER_OF_ONE, &QUICK].concat();
     match modules.iter().find(|module| !tests.iter().any(|test| test.is_in(&[module]))) {
         Some(module) => Err(format!("the test plan names {module}, which has no tests")),
-        None => Ok(tests),
+        None => Ok(Built { tests, benchmarks }),
     }
 }
 
 /// The name of each test in a binary and, if it is ignored, the text of its attribute.
-fn names_in(executable: &str, dir: &Path) -> Result<BTreeMap<String, Option<String>>, String> {
+fn names_in(executable: &str) -> Result<BTreeMap<String, Option<String>>, String> {
     let run = |args: &[&str]| {
-        let listed = Job::new("test list", executable, args).in_dir(dir).run_quietly();
+        let listed = Job::new("test list", executable, args).run_quietly();
         match listed.status.failure() {
             Some(why) => {
                 Err(format!("{executable} cannot list its tests: {why}\n{}", listed.tail()))
@@ -363,32 +336,10 @@ mod tests {
     }
 
     #[test]
-    fn gate_runs_the_first_and_the_recorded_seeds_of_a_long_simulation() {
-        let test = Test {
-            package: "p".into(),
-            target: "t".into(),
-            name: "a::b::holds".into(),
-            executable: PathBuf::new(),
-            dir: PathBuf::new(),
-            tier: Tier::Simulations,
-            reason: MANY_SEEDS.into(),
-        };
-        let failed = [("a", 5), ("b", 7)].map(|(name, seed)| FailedSeed {
-            simulation: name.into(),
-            seed,
-            open: None,
-        });
-        let names: Vec<_> =
-            gate_seed_jobs(&[test], &failed).into_iter().map(|job| job.name).collect();
-        assert_eq!(names, ["p/t a::b::holds [seed 0]", "p/t a::b::holds [seed 7]"]);
-    }
-
-    #[test]
-    fn every_simulation_is_listed_in_the_table_of_additional_seed_counts() {
-        assert!(
-            mutants::SIMULATIONS
-                .iter()
-                .all(|simulation| SEEDS.iter().any(|(name, _)| name == simulation))
-        );
+    fn every_simulation_gets_fresh_seeds_except_the_model_that_may_miss() {
+        let has_seeds = |simulation: &&str| SEEDS.iter().any(|(name, _)| name == simulation);
+        let without: Vec<_> =
+            mutants::SIMULATIONS.into_iter().filter(|one| !has_seeds(one)).collect();
+        assert_eq!(without, ["disks"]);
     }
 }

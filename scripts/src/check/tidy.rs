@@ -292,6 +292,14 @@ fn complaints_of(name: &str, text: &str) -> Vec<String> {
             complaints.push(format!("{name}: a leftover {leftover}"));
         }
     }
+    if text
+        .lines()
+        .any(|line| ["/// ```", "//! ```", "/// ```rust", "//! ```rust"].contains(&line.trim()))
+        && !text.contains("```json")
+        && !text.contains("```text")
+    {
+        complaints.push(format!("{name}: no check runs doc tests; write a test or an example"));
+    }
     let is_enabled = DEBUG_ASSERTIONS.iter().any(|package| name.starts_with(package));
     if text.contains(concat!("debug_", "assert")) && !is_enabled {
         complaints

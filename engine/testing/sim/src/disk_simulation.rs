@@ -194,12 +194,20 @@ fn any_load(random: &mut Random) -> Load {
     Load { partitions, batch_bytes, batches, in_flight, bytes_per_s: f64::INFINITY }
 }
 
-/// Checks one seed. Returns in how many phases the journal, and the segments, were clearly better.
+/// How the policy did with one seed.
+pub struct Outcome {
+    /// In how many phases the journal, and the segments, were clearly better.
+    pub wins: [u64; 2],
+    /// The figures of a phase in which the policy reached less than 90% of the better mode.
+    pub miss: Option<String>,
+}
+
+/// Compares the policy with both fixed modes, on the disks and loads of one seed.
 ///
 /// # Panics
-/// The policy is too slow.
+/// The policy reaches less than half of the better mode.
 #[must_use]
-pub fn run(seed: u64) -> [u64; 2] {
+pub fn run(seed: u64) -> Outcome {
     const PHASE_BYTES: usize = 600 << 20;
     let random = &mut Random::new(seed);
     let broker = Broker { shards: [1, 1, 2, 8][random.below(4) as usize], ..Broker::default() };
@@ -220,17 +228,21 @@ pub fn run(seed: u64) -> [u64; 2] {
         load.bytes_per_s = best * between(random, 60.0, 150.0) as f64 / 100.0;
     }
     let light = throughputs(None, &lighter);
-    for phase in [0, 1] {
+    let misses = [0, 1].map(|phase| {
         let offered = lighter[phase].1.bytes_per_s;
         let [j, s, p, l] = [journal, segment, policy, light].map(|all| all[phase] / 1e6);
-        assert!(
-            p >= 0.9 * j.max(s).max(l) && l >= 0.9 * j.max(s).min(offered / 1e6),
+        let share = (p / j.max(s).max(l)).min(l / j.max(s).min(offered / 1e6));
+        let figures = format!(
             "phase {phase}, MB/s: journal {j:.1}, segment {s:.1}, policy {p:.1}, and {l:.1} at the \
              offered load; {} shards, {:.0?}",
-            broker.shards,
-            lighter[phase]
+            broker.shards, lighter[phase]
         );
-    }
+        assert!(share >= 0.5, "{figures}");
+        (share < 0.9).then_some(figures)
+    });
     let wins = |a: [f64; 2], b: [f64; 2]| (0..2).map(|at| u64::from(a[at] > 1.2 * b[at])).sum();
-    [wins(journal, segment), wins(segment, journal)]
+    Outcome {
+        wins: [wins(journal, segment), wins(segment, journal)],
+        miss: misses.into_iter().flatten().next(),
+    }
 }

@@ -31,6 +31,8 @@ const MOVED_BYTES_MAX: f64 = 60e6;
 const REQUESTS_MAX: f64 = 12_000.0;
 /// Unless the default journal suits a short run, a journal file lasts for about this time.
 const ROTATION_S: f64 = 1.5;
+/// No load may be predicted this badly.
+const FACTOR_MAX: f64 = 5.0;
 const MIB: f64 = 1_048_576.0;
 /// New logs take about this many more operations a second while their preallocation grows.
 const IOPS_NOISE: f64 = 25.0;
@@ -183,8 +185,13 @@ impl Case {
     }
 
     /// Requires each count to agree with its prediction. Returns their ratios.
-    #[expect(clippy::disallowed_methods, reason = "a run needs the stack of a main thread")]
     fn check(&self, seed: u64) -> Ratios {
+        self.compare(seed).unwrap_or_else(|miss| panic!("{miss}"))
+    }
+
+    /// As `check`, but a count that is wrong by less than `FACTOR_MAX` is only an error.
+    #[expect(clippy::disallowed_methods, reason = "a run needs the stack of a main thread")]
+    fn compare(&self, seed: u64) -> Result<Ratios, String> {
         let (counts, batches) = std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().stack_size(8 << 20);
             let thread = thread.spawn_scoped(scope, || self.simulate(seed));
@@ -210,13 +217,12 @@ impl Case {
             |(name, measured, predicted, range, noise): (_, f64, f64, RangeInclusive<f64>, f64)| {
                 let ratio = measured / predicted;
                 let agrees = range.contains(&ratio) || (measured - predicted).abs() < noise;
-                assert!(
-                    agrees,
-                    "{name}: {measured:.0} measured, {predicted:.0} predicted\n{self:?}"
-                );
-                (name, (ratio, ratio))
+                let miss =
+                    format!("{name}: {measured:.0} measured, {predicted:.0} predicted\n{self:?}");
+                assert!(agrees || (1.0 / FACTOR_MAX..FACTOR_MAX).contains(&ratio), "{miss}");
+                agrees.then_some((name, (ratio, ratio))).ok_or(miss)
             };
-        all.into_iter().map(check).collect()
+        all.map(check).into_iter().collect()
     }
 }
 
@@ -255,6 +261,14 @@ fn predicted_requests_bytes_and_iops_match_simulated_brokers() {
         }
     };
     testkit::seeds::run_seeds("plan", SEEDS, one, widen);
+}
+
+#[test]
+#[ignore = "a distribution: cargo xtask check --long --parts models"]
+fn predictions_match_simulated_brokers_for_most_loads() {
+    testkit::seeds::run_distribution(100, 0.09, |seed| {
+        Case::of(seed, SampleLoad::of_seed(seed, MOVED_BYTES_MAX, REQUESTS_MAX)).compare(seed).err()
+    });
 }
 
 #[test]

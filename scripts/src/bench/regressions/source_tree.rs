@@ -106,7 +106,7 @@ impl SourceTree {
         }
         let align = format!("-Clink-arg=-T{}/benches/align_functions.ld", top().display());
         let (verb, flags, folder) = match profile {
-            // For an example of these packages, cargo selects the features of `cargo test`.
+            // For an example of these packages, cargo selects the features of the gate.
             Profile::Test => ("build", vec!["--workspace", "--exclude=comparators"], "debug"),
             Profile::Release => (
                 "rustc",

@@ -3,7 +3,7 @@
 use runtime::simulated::Speed;
 use sim::disk_simulation::{Broker, Load, Measured, measure, run};
 use storage::write_policy::{Limit, Mode};
-use testkit::seeds::run_seeds;
+use testkit::seeds::{run_distribution, run_seeds};
 
 const GP3: Speed = Speed {
     latency_ns: 1_000_000,
@@ -32,8 +32,19 @@ fn on(speed: Speed, load: Load, broker: Broker, mib: usize) -> Measured {
 #[ignore = "slow: cargo xtask check"]
 fn disks_guarantees_hold() {
     let add = |sum: &mut [u64; 2], one: &[u64; 2]| *sum = [sum[0] + one[0], sum[1] + one[1]];
-    let (wins, enough) = run_seeds("disks", 3, run, add);
+    let one = |seed| {
+        let outcome = run(seed);
+        assert_eq!(outcome.miss, None);
+        outcome.wins
+    };
+    let (wins, enough) = run_seeds("disks", 3, one, add);
     assert!(!enough || wins.iter().all(|count| *count > 0), "one mode always wins: {wins:?}");
+}
+
+#[test]
+#[ignore = "a distribution: cargo xtask check --long --parts models"]
+fn policy_is_near_the_better_mode_for_most_disks_and_loads() {
+    run_distribution(100, 0.08, |seed| run(seed).miss);
 }
 
 #[test]

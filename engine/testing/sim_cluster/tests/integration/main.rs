@@ -8,7 +8,7 @@ mod replicated;
 mod tiered;
 mod upgrade;
 
-/// `cargo test` runs only these seeds, because a simulation's own test takes up to a minute.
+/// `cargo test-all` runs only these seeds, because a simulation's own test takes up to a minute.
 mod first_seeds {
     macro_rules! first_seeds {
         ($($run:ident: $seeds:literal),*) => {$(
