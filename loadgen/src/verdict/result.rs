@@ -55,7 +55,7 @@ pub(crate) struct RunResult {
     /// The point in time from which latencies are measured.
     pub(crate) latency_origin: String,
     pub(crate) environment: Environment,
-    /// The time that the warm-up took. Results of earlier releases lack this field.
+    /// The time that the warm-up took. A stored result may lack this field.
     #[serde(default)]
     pub(crate) warmup_s: Option<f64>,
     /// The length of the measurement, without the warm-up and the drain.
@@ -119,7 +119,7 @@ pub(crate) struct RunResult {
     pub(crate) verdict: String,
     /// The exit code of the run.
     pub(crate) exit_code: i32,
-    /// How the run ended. Results of earlier releases lack this field.
+    /// How the run ended. A stored result may lack this field.
     #[serde(default)]
     pub(crate) outcome: Option<Outcome>,
     /// The explanation of a run that missed its schedule or had no steady state.
@@ -225,7 +225,7 @@ pub(crate) struct ClusterFound {
     pub(crate) brokers: usize,
     /// The broker software and its version, such as "Weir 0.1.0", "Kafka 4.2" or "unknown".
     pub(crate) software: String,
-    /// The broker software. Results of earlier releases lack this field.
+    /// The broker software. A stored result may lack this field.
     #[serde(default)]
     pub(crate) product: Option<Product>,
     /// Weir's version, or the Apache Kafka release that the cluster's metadata format belongs to.
