@@ -7,4 +7,5 @@ pub(crate) mod outcome;
 pub(crate) mod periods;
 pub(crate) mod reason;
 pub(crate) mod result;
+mod result_upgrade;
 pub(crate) mod watched_group;

@@ -5,6 +5,7 @@ use crate::redaction;
 use crate::verdict::not_verified::NotVerified;
 use crate::verdict::periods::Periods;
 use crate::verdict::reason::Reason;
+use crate::verdict::result_upgrade;
 use crate::verdict::watched_group::WatchedGroup;
 use model::text::{REDACTED, is_secret_name, redacted};
 use properties::text_file;
@@ -19,8 +20,7 @@ pub(crate) const FORMAT: &str = "weir-loadgen-result";
 pub(crate) const FORMAT_VERSION: u32 = 3;
 
 /// The result of one run.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[cfg_attr(test, derive(Default))]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RunResult {
     pub(crate) format: String,
@@ -830,6 +830,11 @@ impl RunResult {
                 value["format"], value["format_version"]
             )));
         }
+        let value = match version {
+            1 => result_upgrade::from_format_1(value, serde_json::json!(Self::default()))
+                .ok_or_else(|| named("the result lacks a field of format 1".to_owned()))?,
+            _ => value,
+        };
         let is_sampled = value["lag"]["samples"] != 0 && value["lag"]["samples_measured"] != 0;
         let mut result: Self =
             serde_json::from_value(value).map_err(|error| named(error.to_string()))?;

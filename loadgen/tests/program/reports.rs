@@ -13,6 +13,8 @@ fn result_of_each_format_opens_with_its_figures() {
         std::fs::write(dir.path().join("result.json"), stored).unwrap();
         let output = program().arg("report").arg(dir.path()).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let text = std::fs::read_to_string(dir.path().join("report.txt")).unwrap();
+        assert!(format > 1 || text.contains("2 producers, 1 group of 2 consumers"), "{text}");
         let rate = json["throughput"]["acknowledged_per_s"].as_f64().unwrap();
         for file in ["report.txt", "report.md", "report.html"] {
             let report = std::fs::read_to_string(dir.path().join(file)).unwrap().replace(',', "");
