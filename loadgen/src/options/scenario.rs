@@ -307,7 +307,8 @@ mod tests {
         );
         let dir = TemporaryDir::new(&std::env::temp_dir(), "plan").unwrap();
         let path = dir.path().join("plan.json");
-        std::fs::write(&path, serde_json::json!({ "asked": first }).to_string()).unwrap();
+        let plan = serde_json::json!({ "format": "weir-loadgen-plan", "format_version": 2, "asked": first });
+        std::fs::write(&path, plan.to_string()).unwrap();
         assert_eq!(requested(&format!("loadgen plan --from {}", path.display())), first);
         let second = requested(&format!("loadgen plan --from {} --retention 72h", path.display()));
         let changed: Vec<_> = second.iter().filter(|flag| !first.contains(flag)).collect();

@@ -251,6 +251,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: cargo xtask check"]
     fn a_million_client_ids_neither_fill_memory_nor_displace_a_heavy_client() {
         let meters = meters();
         let get = |id: &str| meters.get(QuotaKind::Produce, of_id(id), 1.0);

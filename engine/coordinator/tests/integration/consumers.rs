@@ -732,6 +732,7 @@ fn deleted_group_has_a_tombstone_for_every_key() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn five_hundred_members_share_five_thousand_partitions() {
     let mut harness = Harness::with(ConsumerGroupConfig::default());
     harness.topics.insert("t".to_owned(), (topic_id(1), 5_000));

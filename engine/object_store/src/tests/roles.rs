@@ -33,9 +33,9 @@ fn as_json() -> String {
     response(200, &keys.to_string())
 }
 
-fn as_xml(action: &str, expiration: &str) -> String {
+fn as_xml(action: &str, key_id: &str, expiration: &str) -> String {
     let fields = format!(
-        "<AccessKeyId>{ACCESS_KEY_ID}</AccessKeyId><SecretAccessKey>{SECRET_ACCESS_KEY}</SecretAccessKey>\
+        "<AccessKeyId>{key_id}</AccessKeyId><SecretAccessKey>{SECRET_ACCESS_KEY}</SecretAccessKey>\
          <SessionToken>hidden</SessionToken><Expiration>{expiration}</Expiration>"
     );
     let result = format!("<{action}Result><Credentials>{fields}</Credentials></{action}Result>");
@@ -98,7 +98,7 @@ fn a_web_identity_token_is_read_again_for_each_renewal() {
                     "<Error><Code>InvalidIdentityToken</Code><Message>hidden</Message></Error>";
                 return response(400, &format!("<ErrorResponse>{error}</ErrorResponse>"));
             }
-            as_xml("AssumeRoleWithWebIdentity", &in_an_hour())
+            as_xml("AssumeRoleWithWebIdentity", ACCESS_KEY_ID, &in_an_hour())
         });
         let bucket = with_role(&format!(
             "AWS_WEB_IDENTITY_TOKEN_FILE=/run/token AWS_ROLE_ARN=arn:role/x AWS_ENDPOINT_URL_STS=http://{SCRIPTED}"
@@ -151,11 +151,11 @@ fn the_default_chain_uses_its_first_source_and_never_skips_an_unusable_one() {
     simulate(|_, _| async {
         script(|request| match request.path.as_str() {
             "/denied" => response(403, "hidden"),
-            "/" if request.method == "POST" => {
+            _ if request.headers.get("authorization").is_some() => {
                 let signature = request.headers.get("authorization").unwrap_or_default();
                 assert!(signature.contains("Credential=B/"), "{signature}");
                 // reqsign compares this expiration with the real clock.
-                as_xml("AssumeRole", "2999-01-01T00:00:00Z")
+                as_xml("AssumeRole", "ASIA0123456789ABCDEF", "2999-01-01T00:00:00Z")
             }
             _ => as_json(),
         });
@@ -165,9 +165,9 @@ fn the_default_chain_uses_its_first_source_and_never_skips_an_unusable_one() {
                       [profile program]\ncredential_process=hidden\n\
                       [profile role]\nrole_arn=arn:aws:iam::123456789012:role/x\nsource_profile=b";
         let wide: Vec<u8> = keys.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        fs::replace(Path::new("/wide"), &wide).await.unwrap();
-        fs::replace(Path::new("/latin"), b"# \xe9").await.unwrap();
         fs::create_dir_all(Path::new("/home/.aws")).unwrap();
+        fs::replace(Path::new("/home/wide"), &wide).await.unwrap();
+        fs::replace(Path::new("/home/latin"), b"# \xe9").await.unwrap();
         fs::replace(Path::new("/home/.aws/credentials"), keys.as_bytes()).await.unwrap();
         fs::replace(Path::new("/home/.aws/config"), config.as_bytes()).await.unwrap();
         let both = "HOME=/home AWS_ACCESS_KEY_ID=ENV AWS_SECRET_ACCESS_KEY=hidden";
@@ -183,13 +183,13 @@ fn the_default_chain_uses_its_first_source_and_never_skips_an_unusable_one() {
             (
                 Some("role"),
                 &format!("{both} AWS_ENDPOINT_URL_STS=http://{SCRIPTED}"),
-                Ok(ACCESS_KEY_ID),
+                Ok("ASIA0123456789ABCDEF"),
             ),
-            (None, "AWS_SHARED_CREDENTIALS_FILE=/wide", Ok("DEFAULT")),
+            (None, "AWS_SHARED_CREDENTIALS_FILE=/home/wide", Ok("DEFAULT")),
             (
                 None,
-                &format!("AWS_SHARED_CREDENTIALS_FILE=/latin {role}"),
-                Err("cannot read /latin"),
+                &format!("AWS_SHARED_CREDENTIALS_FILE=/home/latin {role}"),
+                Err("cannot read /home/latin"),
             ),
             (None, "HOME=/home AWS_PROFILE=typo", Err("does not exist")),
             (None, &format!("HOME=/home AWS_PROFILE=bare {role}"), Ok(ACCESS_KEY_ID)),
@@ -206,7 +206,10 @@ fn the_default_chain_uses_its_first_source_and_never_skips_an_unusable_one() {
             match find_access_key(profile, "eu-west-1", &env, &Proxies::default()).await {
                 Ok(Issued { key, expires_ms }) => {
                     assert_eq!(Ok(key.id.as_str()), expected, "{variables}");
-                    assert_eq!(expires_ms.is_some(), key.id == ACCESS_KEY_ID);
+                    assert_eq!(
+                        expires_ms.is_none(),
+                        ["ENV", "B", "DEFAULT"].contains(&key.id.as_str())
+                    );
                 }
                 Err(why) => assert!(
                     expected.is_err_and(|part| why.contains(part)) && !why.contains("hidden"),

@@ -12,7 +12,7 @@ use wire::messages::*;
 const SECURED: [&str; 7] = [
     "--listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
     "--sasl.enabled.mechanisms=PLAIN",
-    "--sasl.jaas.config=M required user_boss=\"hunter2\" user_intern=\"hunter2\";",
+    "--sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_boss=\"hunter2\" user_intern=\"hunter2\";",
     "--authorizer.class.name=StandardAuthorizer",
     "--super.users=User:boss",
     "--connection.failed.authentication.delay.ms=1",

@@ -432,6 +432,7 @@ fn interrupted_move_of_all_replicas_off_a_broker_completes_when_balance_is_rerun
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn cluster_describe_without_quorum_reports_state_and_suggests_recovery() {
     let mut cluster = started_cluster(&[]);
     on_any_broker(&cluster, |client| ensure_topic(client, "t", 1));

@@ -70,8 +70,10 @@ fn https_to_the_oauth_provider_is_tunneled_through_the_proxy_and_verifies_the_ho
         let mut server = rustls::StreamOwned::new(session, stream);
         let _ = server.read(&mut [0; 4096]).and_then(|_| server.write_all(keys.as_bytes()));
     });
-    let jaas =
-        format!("--sasl.jaas.config=M required ssl.truststore.location=\"{}\";", ca.display());
+    let jaas = format!(
+        "--sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required ssl.truststore.location=\"{}\";",
+        ca.display()
+    );
     let start = |host: &str, proxy: &str| {
         let keys = format!("--sasl.oauthbearer.jwks.endpoint.url=https://{host}/keys");
         node(&[&keys, &jaas], ("HTTPS_PROXY", proxy))

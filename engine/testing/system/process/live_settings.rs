@@ -199,7 +199,7 @@ fn dynamic_plain_users_replace_those_of_the_file() {
         &format!("127.0.0.1:0,OUT://127.0.0.1:{port}"),
         "--listener.security.protocol.map=OUT:SASL_PLAINTEXT",
         "--sasl.enabled.mechanisms=PLAIN",
-        "--sasl.jaas.config=M required user_ann=\"a-secret\";",
+        "--sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_ann=\"a-secret\";",
     ]);
     let is_admitted = |user, password| {
         Client::connect(&format!("127.0.0.1:{port}")).authenticate(user, password)

@@ -10,7 +10,7 @@ use testkit::{Broker, Command, free_address};
 use wire::messages::*;
 
 const SECURITY: &str = "sasl.enabled.mechanisms=PLAIN\nsasl.mechanism.controller.protocol=PLAIN\n\
-    sasl.jaas.config=M required username=\"admin\" password=\"admin-secret\" \
+    sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"admin-secret\" \
     user_admin=\"admin-secret\" user_intern=\"intern-secret\";\n\
     authorizer.class.name=StandardAuthorizer\nsuper.users=User:admin;User:ANONYMOUS\n\
     connection.failed.authentication.delay.ms=1\n";

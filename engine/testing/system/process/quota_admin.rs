@@ -122,7 +122,7 @@ fn altering_quotas_needs_alter_configs_and_topic_creation_is_charged_to_its_user
             &listeners,
             "--listener.security.protocol.map=SASL:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
             "--sasl.enabled.mechanisms=PLAIN",
-            "--sasl.jaas.config=M required user_alice=\"secret\";",
+            "--sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"secret\";",
             "--authorizer.class.name=StandardAuthorizer",
             "--super.users=User:ANONYMOUS",
         ];

@@ -66,7 +66,7 @@ impl Site {
                 "--listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
                 "--sasl.enabled.mechanisms=PLAIN",
                 "--sasl.mechanism.inter.broker.protocol=PLAIN",
-                r#"--sasl.jaas.config=M required username="boss" password="w" user_boss="w" user_ops="w" user_tenant="w";"#,
+                r#"--sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="boss" password="w" user_boss="w" user_ops="w" user_tenant="w";"#,
                 "--authorizer.class.name=StandardAuthorizer",
                 "--super.users=User:boss;User:ANONYMOUS",
                 "--broker.session.timeout.ms=600000",

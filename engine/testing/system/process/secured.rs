@@ -67,7 +67,7 @@ fn authentication_and_acls_are_enforced_before_and_after_sigkill() {
     let settings = format!(
         "log.dirs={}\nlisteners=PLAINTEXT://127.0.0.1:{open},LOGIN://127.0.0.1:{login}\nweir.shards=2\n\
          listener.security.protocol.map=LOGIN:SASL_PLAINTEXT\nsasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256\n\
-         sasl.jaas.config=M required user_some=\"some-secret\";\nauthorizer.class.name=StandardAuthorizer\n\
+         sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_some=\"some-secret\";\nauthorizer.class.name=StandardAuthorizer\n\
          super.users=User:ANONYMOUS\nconnection.failed.authentication.delay.ms=1\n",
         dir.path().join("data").display()
     );
@@ -169,7 +169,7 @@ fn cluster_nodes_authenticate_each_other_with_tls_and_sasl() {
              ssl.keystore.location={home}/node.pem\nssl.truststore.location={home}/authority.pem\n\
              sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512\nsasl.mechanism.inter.broker.protocol=PLAIN\n\
              sasl.mechanism.controller.protocol=PLAIN\n\
-             sasl.jaas.config=M required username=\"node\" password=\"node-secret\" user_node=\"node-secret\" \
+             sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username=\"node\" password=\"node-secret\" user_node=\"node-secret\" \
              user_boss=\"boss-secret\";\nauthorizer.class.name=StandardAuthorizer\n\
              super.users=User:node;User:boss\ndefault.replication.factor=3\nmin.insync.replicas=2\n",
             controllers.join(",")

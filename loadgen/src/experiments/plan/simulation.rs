@@ -280,6 +280,7 @@ fn predicted_iops_of_many_partitions_include_the_checkpoints_of_the_journal() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn the_loads_that_test_the_model_cause_no_warning_of_untested_inputs() {
     for seed in 0..200 {
         let load = Case::of(seed, SampleLoad::of_seed(seed, 200e6, REQUESTS_MAX)).load;

@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn index_starts_with_the_sweeps_and_the_plans_lists_every_folder_and_links_only_to_reports() {
         let comparison = r#"{"format":"weir-comparison","title":"A<b>","sides":["W","K"],"rows":[],
-            "version":1,"failures":["<TLS> failed"],"summary":[["Figure"],["<i>CPU"]]}"#;
+            "failures":["<TLS> failed"],"summary":[["Figure"],["<i>CPU"]]}"#;
         let page = page_of(&[
             ("a #1/result.json", &run_json()),
             ("a #1/report.html", ""),

@@ -235,7 +235,11 @@ fn responses_match_apache_kafka() {
     let their_some = std::env::var("WEIR_KAFKA_SOME").ok();
     let our_some = their_some.as_ref().map(|_| free_address());
     let listeners = format!("127.0.0.1:0,SOME://{}", our_some.as_deref().unwrap_or_default());
-    let jaas = format!("M required user_{}=\"{}\";", acls::USER.0, acls::USER.1);
+    let jaas = format!(
+        "org.apache.kafka.common.security.plain.PlainLoginModule required user_{}=\"{}\";",
+        acls::USER.0,
+        acls::USER.1
+    );
     let acl_args = [
         ["--listeners", &listeners],
         ["--listener.security.protocol.map", "SOME:SASL_PLAINTEXT"],

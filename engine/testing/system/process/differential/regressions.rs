@@ -80,7 +80,10 @@ fn responses_that_once_differed_match_kafka() {
         &format!("127.0.0.1:0,SOME://{some}"),
         "--listener.security.protocol.map=SOME:SASL_PLAINTEXT",
         "--sasl.enabled.mechanisms=PLAIN",
-        &format!("--sasl.jaas.config=M required user_{}=\"{}\";", USER.0, USER.1),
+        &format!(
+            "--sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_{}=\"{}\";",
+            USER.0, USER.1
+        ),
         "--authorizer.class.name=StandardAuthorizer",
         "--super.users=User:ANONYMOUS",
         "--group.streams.initial.rebalance.delay.ms=0",
