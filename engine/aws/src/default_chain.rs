@@ -76,15 +76,19 @@ async fn of_profile(
     let host = Host::new(Route {
         tls: ServiceTls::trusting(None),
         proxies: proxies.clone(),
-        sts: endpoint_from(env, &STS_ENDPOINTS)?,
+        sts: endpoint_from(env, &STS_ENDPOINTS),
+        reads_profiles: true,
         remedy: "check the trust policy of the role, or run `aws sso login`",
     });
     let context = host.context().with_env(variables(region, env));
     let named = |why: IssueError| format!("the AWS profile {name:?} is unusable: {why}");
     let profile = host.outcome(SharedConfig::new().with_profile(name).load(&context).await);
-    let profile = profile.map_err(named)?;
-    let has = |entry: &str| profile.get(entry).is_some();
-    if let Some(entry) = UNSUPPORTED.into_iter().find(|entry| has(entry)) {
+    let profile =
+        profile.map_err(|why| format!("check the AWS config and credentials files: {why}"))?;
+    let get = |entry: &str| profile.get(entry).filter(|value| !value.is_empty()).map(str::to_owned);
+    let has = |entry: &str| get(entry).is_some();
+    let needs_token = has("role_arn").then_some("mfa_serial");
+    if let Some(entry) = UNSUPPORTED.into_iter().chain(needs_token).find(|entry| has(entry)) {
         return Err(format!(
             "the AWS profile {name:?} uses {entry}, which is not supported; instead of the profile, \
              use the variables that `aws configure export-credentials --format env` prints"
@@ -100,7 +104,7 @@ async fn of_profile(
     } else if has("sso_session") || has("sso_start_url") {
         host.issue(SSOCredentialProvider::new().with_profile(name), &context).await
     } else {
-        return match fixed(&|entry| profile.get(entry).map(str::to_owned), PROFILE_KEYS)? {
+        return match fixed(&get, PROFILE_KEYS)? {
             Some(Source::Fixed(key)) => Ok(Some(Issued { key, expires_ms: None })),
             // Any other profile may be a misspelled name.
             _ if name == "default" || has("region") || has("output") => Ok(None),

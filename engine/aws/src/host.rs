@@ -60,7 +60,9 @@ pub(crate) struct Route {
     pub(crate) tls: Result<ServiceTls, String>,
     pub(crate) proxies: Proxies,
     /// The server that gets the requests for STS in place of Amazon's.
-    pub(crate) sts: Option<Url>,
+    pub(crate) sts: Result<Option<Url>, String>,
+    /// Whether the files are those of the profiles, which need not exist.
+    pub(crate) reads_profiles: bool,
     /// The advice for a service that refuses the request.
     pub(crate) remedy: &'static str,
 }
@@ -115,7 +117,8 @@ impl Host {
     }
 
     async fn exchange(&self, request: http_types::Request<Bytes>) -> Result<Vec<u8>, IssueError> {
-        let Route { tls, proxies, sts, remedy } = &self.0.0;
+        let Route { tls, proxies, sts, remedy, .. } = &self.0.0;
+        let sts = sts.clone().map_err(IssueError::Denied)?;
         let (url, _) = Url::parse(&request.uri().to_string()).map_err(IssueError::Denied)?;
         let server = sts.as_ref().filter(|_| url.host.starts_with("sts.")).unwrap_or(&url);
         let client = Client::new(server.clone(), tls.clone()).through(proxies);
@@ -175,15 +178,18 @@ impl HttpSend for Host {
 impl FileRead for Host {
     fn file_read(&self, path: &str) -> impl Future<Output = Result<Vec<u8>, Error>> + Send {
         on_this_thread(async move {
+            let is_profile = self.0.0.reads_profiles;
             let text = match runtime::fs::read(Path::new(path)).await {
-                Err(error) if matches!(error.kind(), NotFound | NotADirectory) => {
+                Err(error) if is_profile && matches!(error.kind(), NotFound | NotADirectory) => {
                     return Err(Error::config_invalid("the file does not exist"));
                 }
-                Err(error) => Err(error.to_string()),
+                Err(error) => Err(format!("{error}; check its path and permissions")),
                 Ok(bytes) => text_file::decode(&bytes),
             };
             let failure = |why| self.fail(IssueError::Denied(format!("cannot read {path}: {why}")));
-            text.map(String::into_bytes).map_err(failure)
+            // The AWS CLI accepts indented entries, which reqsign takes for continued lines.
+            let lines = |text: String| Vec::from_iter(text.lines().map(str::trim_start)).join("\n");
+            text.map(|text| lines(text).into_bytes()).map_err(failure)
         })
     }
 }

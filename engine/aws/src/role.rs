@@ -18,7 +18,9 @@ impl Role {
         tls: Result<ServiceTls, String>,
         proxies: &Proxies,
     ) -> Result<Issued, IssueError> {
-        let host = |proxies, remedy| Host::new(Route { tls, proxies, sts: None, remedy });
+        let host = |proxies, remedy| {
+            Host::new(Route { tls, proxies, sts: Ok(None), reads_profiles: false, remedy })
+        };
         // The agents of a container and of an instance issue credentials to any caller, so they
         // are never reached through a proxy.
         let (direct, server) = (Proxies::default(), self.endpoint.to_string());

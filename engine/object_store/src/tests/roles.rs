@@ -103,7 +103,7 @@ fn a_web_identity_token_is_read_again_for_each_renewal() {
         let bucket = with_role(&format!(
             "AWS_WEB_IDENTITY_TOKEN_FILE=/run/token AWS_ROLE_ARN=arn:role/x AWS_ENDPOINT_URL_STS=http://{SCRIPTED}"
         ));
-        assert_fails(bucket.get("k").await, ErrorKind::Denied, "token file");
+        assert_fails(bucket.get("k").await, ErrorKind::Denied, "cannot read /run/token: No such");
         fs::create_dir_all(Path::new("/run")).unwrap();
         fs::replace(Path::new("/run/token"), b"hidden").await.unwrap();
         minutes(1).await;
@@ -146,6 +146,20 @@ fn the_instance_metadata_service_is_used_only_on_request() {
     });
 }
 
+async fn write_profiles() {
+    let keys = "\u{feff}[default]\r\naws_access_key_id = DEFAULT # old\r\naws_secret_access_key=hidden\n\
+                    [b]\n  AWS_ACCESS_KEY_ID=B\n  aws_secret_access_key=hidden\naws_session_token=\n#role_arn=x";
+    let config = "[profile sso]\nsso_session=none\n[profile bare]\nregion=eu-west-1\n\
+                      [profile program]\ncredential_process=hidden\n[profile mfa]\nrole_arn=x\nmfa_serial=y\n\
+                      [profile role]\nrole_arn=arn:aws:iam::123456789012:role/x\nsource_profile=b";
+    let wide: Vec<u8> = keys.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    fs::create_dir_all(Path::new("/home/.aws")).unwrap();
+    fs::replace(Path::new("/home/wide"), &wide).await.unwrap();
+    fs::replace(Path::new("/home/latin"), b"# \xe9").await.unwrap();
+    fs::replace(Path::new("/home/.aws/credentials"), keys.as_bytes()).await.unwrap();
+    fs::replace(Path::new("/home/.aws/config"), config.as_bytes()).await.unwrap();
+}
+
 #[test]
 fn the_default_chain_uses_its_first_source_and_never_skips_an_unusable_one() {
     simulate(|_, _| async {
@@ -159,17 +173,7 @@ fn the_default_chain_uses_its_first_source_and_never_skips_an_unusable_one() {
             }
             _ => as_json(),
         });
-        let keys = "\u{feff}[default]\r\naws_access_key_id = DEFAULT # old\r\naws_secret_access_key=hidden\n\
-                    [b]\nAWS_ACCESS_KEY_ID=B\naws_secret_access_key=hidden\n#role_arn=x";
-        let config = "[profile sso]\nsso_session=none\n[profile bare]\nregion=eu-west-1\n\
-                      [profile program]\ncredential_process=hidden\n\
-                      [profile role]\nrole_arn=arn:aws:iam::123456789012:role/x\nsource_profile=b";
-        let wide: Vec<u8> = keys.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        fs::create_dir_all(Path::new("/home/.aws")).unwrap();
-        fs::replace(Path::new("/home/wide"), &wide).await.unwrap();
-        fs::replace(Path::new("/home/latin"), b"# \xe9").await.unwrap();
-        fs::replace(Path::new("/home/.aws/credentials"), keys.as_bytes()).await.unwrap();
-        fs::replace(Path::new("/home/.aws/config"), config.as_bytes()).await.unwrap();
+        write_profiles().await;
         let both = "HOME=/home AWS_ACCESS_KEY_ID=ENV AWS_SECRET_ACCESS_KEY=hidden";
         let role = format!("AWS_CONTAINER_CREDENTIALS_FULL_URI=http://{SCRIPTED}");
         for (profile, variables, expected) in [
@@ -178,6 +182,8 @@ fn the_default_chain_uses_its_first_source_and_never_skips_an_unusable_one() {
             (Some("bare"), both, Err("has no access key")),
             (None, &format!("HOME=/home {role}"), Ok("DEFAULT")),
             (None, "HOME=/home AWS_PROFILE=b", Ok("B")),
+            (None, "HOME=/home AWS_ENDPOINT_URL_STS=unused", Ok("DEFAULT")),
+            (None, "HOME=/home AWS_PROFILE=mfa", Err("uses mfa_serial")),
             (None, "HOME=/home AWS_PROFILE=sso", Err("is unusable")),
             (None, "HOME=/home AWS_PROFILE=program", Err("uses credential_process")),
             (
