@@ -9,7 +9,9 @@ pub(crate) fn duration_ms(text: &str) -> Option<i64> {
     // Unlike ISO 8601, Java has no weeks, and fractions only of seconds.
     let is_java =
         !text.contains(['W', 'w']) && (!text.contains(['.', ',']) || text.ends_with(['S', 's']));
-    parse_iso8601_duration(text).filter(|_| is_java)?.as_millis().try_into().ok()
+    // Java also allows a plus sign before each number, and a decimal point without digits.
+    let text = text.replace('+', "").replace(".S", "S");
+    parse_iso8601_duration(&text).filter(|_| is_java)?.as_millis().try_into().ok()
 }
 
 #[cfg(test)]
@@ -24,6 +26,7 @@ mod tests {
             ("P2DT3H4M5.5S", Some(183_845_500)),
             ("PT0S", Some(0)),
             ("PT5M", Some(300_000)),
+            ("PT+5M1.S", Some(301_000)),
             ("P", None),
             ("PT", None),
             ("1D", None),

@@ -45,7 +45,7 @@ pub(super) fn rate(text: &str) -> Result<u64, String> {
 /// Converts a value with a unit into the plain number that a broker expects. The setting's name
 /// selects the unit. All other values pass through unchanged, and the broker validates them.
 pub(super) fn setting_value(name: &str, value: &str) -> Result<String, String> {
-    let has_unit = value.starts_with(|c: char| c.is_ascii_digit())
+    let has_unit = value.starts_with(|c: char| c.is_ascii_digit() || matches!(c, 'P' | 'p'))
         && value.ends_with(|c: char| c.is_ascii_alphabetic());
     let invalid = |why: &str| format!("{name}={value}: {why}");
     let unit_ms = match name.rsplit('.').next() {
@@ -115,6 +115,8 @@ mod tests {
         for (name, value, expected) in [
             ("retention.ms", "7d", "604800000"),
             ("retention.ms", "1h30m", "5400000"),
+            ("retention.ms", "PT15M", "900000"),
+            ("compression.type", "producer", "producer"),
             ("retention.ms", "-1", "-1"),
             ("log.retention.hours", "2d", "48"),
             ("retention.bytes", "1.5GiB", "1610612736"),
