@@ -51,7 +51,7 @@ jobs:
           fetch-depth: 0
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt --no-self-update
       # On this runner, only root can create the network namespace.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" CARGO_INCREMENTAL=0 cargo xtask bench --compare
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo xtask bench --compare
 
   long:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

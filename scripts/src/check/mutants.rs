@@ -234,6 +234,8 @@ impl MutantBuild<'_> {
     fn cargo_test(&self, name: &str, args: &str) -> Job {
         let args = format!("test --quiet -p {args}");
         let job = Job::new(name, "cargo", &args.split_whitespace().collect::<Vec<_>>());
+        // Each mutant changes one line, so an incremental build saves most of the time.
+        let job = job.env("CARGO_INCREMENTAL", 1).env("CARGO_PROFILE_DEV_CODEGEN_UNITS", 8);
         job.in_dir(&self.copy).env("CARGO_TARGET_DIR", self.target.display())
     }
 }
