@@ -459,7 +459,7 @@ impl Values {
             },
             (name, protocol) => {
                 let found = named(name)
-                    .ok_or_else(|| format!("{by_name}={name}: there is no such listener"))?;
+                    .ok_or_else(|| format!("{by_name}={name}: there is no such listener for clients or brokers"))?;
                 match protocol.filter(|one| !one.eq_ignore_ascii_case(PLAINTEXT)) {
                     Some(protocol) if !found.protocol.name().eq_ignore_ascii_case(protocol) => {
                         Err(format!("{by_name} and {by_protocol} disagree; remove one of them"))

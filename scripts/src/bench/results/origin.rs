@@ -92,7 +92,7 @@ pub(crate) fn verify(repository: &Path, page: &str) -> Vec<Done> {
             ));
         }
         let actual = Origin::of_commit(repository, commit)?;
-        if (version, sources) == (&*actual.version, &*actual.sources) {
+        if (version.is_empty() || version == actual.version) && sources == actual.sources {
             return Ok(());
         }
         Err(format!(
