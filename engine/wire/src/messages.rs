@@ -528,7 +528,8 @@ message! {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kafka_protocol::protocol::{Decodable, Encodable};
+    use kafka_protocol::messages::{RequestKind, ResponseKind};
+    use std::ops::RangeInclusive;
 
     fn random(mut state: u64) -> impl FnMut() -> u64 {
         move || {
@@ -541,17 +542,6 @@ mod tests {
 
     #[global_allocator]
     static ALLOCATOR: runtime::allocations::Counting = runtime::allocations::Counting;
-
-    /// Asserts that decoding untrusted bytes stays within the memory bound, whatever counts they
-    /// declare.
-    fn assert_decode_memory_is_bounded<Ours: Message>(bytes: &[u8], version: i16) {
-        let mut reader = Reader::new(bytes);
-        let (_, peak) =
-            runtime::allocations::peak_bytes_of(|| Ours::decode_untrusted(&mut reader, version));
-        let allowed = 4 * bytes.len() + model::limits::DECODE_BYTES_FREE;
-        let name = std::any::type_name::<Ours>();
-        assert!(peak <= allowed, "{name} v{version}: {peak} for {} bytes", bytes.len());
-    }
 
     /// A prefix of `bytes`, followed by a large array count and filler that may parse as that
     /// number of elements.
@@ -569,32 +559,45 @@ mod tests {
         grown
     }
 
-    /// Checks each version of a message against an independent codec, which must decode Weir's
-    /// bytes and re-encode them identically. Also checks the round trip, and that truncated or
-    /// corrupt bytes never panic.
-    fn agrees<Ours: Message + PartialEq + std::fmt::Debug, Theirs: Decodable + Encodable>(
-        versions: std::ops::RangeInclusive<i16>,
-    ) {
-        for version in versions {
+    /// The functions of one message type. The checks are not generic, because the compiler would
+    /// optimize them again for each type.
+    struct Codec {
+        name: &'static str,
+        key: ApiKey,
+        /// Encodes a random message, and asserts that it decodes to the same.
+        sample: fn(&mut dyn FnMut() -> u64, i16) -> Vec<u8>,
+        decode_untrusted: fn(&[u8], i16),
+    }
+
+    fn agrees<Ours: Message + PartialEq>(versions: RangeInclusive<i16>) {
+        let codec = Codec {
+            name: std::any::type_name::<Ours>(),
+            key: Ours::KEY,
+            sample: |random, number| {
+                let flexible = Ours::KEY.is_flexible(number);
+                let (ours, mut bytes) =
+                    (Ours::sample(random, Version { number, flexible }), vec![]);
+                ours.encode(&mut bytes, number);
+                let back = Ours::decode(&mut Reader::new(&bytes), number);
+                assert!(back == Ok(ours), "{:?} v{number}: {bytes:?}", Ours::KEY);
+                bytes
+            },
+            decode_untrusted: |bytes, version| {
+                drop(Ours::decode_untrusted(&mut Reader::new(bytes), version));
+            },
+        };
+        versions.for_each(|version| codec.check(version));
+    }
+
+    impl Codec {
+        /// Checks a version against an independent codec, which must decode Weir's bytes and encode
+        /// them identically. Also checks that truncated or corrupt bytes never panic.
+        fn check(&self, version: i16) {
             for seed in 0..30 {
                 let mut random = random(seed);
-                let flexible = Ours::KEY.is_flexible(version);
-                let ours = Ours::sample(&mut random, Version { number: version, flexible });
-                let mut bytes = Vec::new();
-                ours.encode(&mut bytes, version);
-                let name = std::any::type_name::<Ours>();
-                let mut theirs_in = &bytes[..];
-                let theirs = Theirs::decode(&mut theirs_in, version)
-                    .unwrap_or_else(|e| panic!("{name} v{version} seed {seed}: {e}: {ours:?}"));
-                assert!(
-                    theirs_in.is_empty(),
-                    "{name} v{version} seed {seed}: bytes left: {ours:?}"
-                );
-                let mut theirs_out = Vec::new();
-                theirs.encode(&mut theirs_out, version).unwrap();
-                assert_eq!(theirs_out, bytes, "{name} v{version} seed {seed}: {ours:?}");
-                let back = Ours::decode(&mut Reader::new(&bytes), version).unwrap();
-                assert_eq!(back, ours, "{name} v{version} seed {seed}");
+                let bytes = (self.sample)(&mut random, version);
+                let theirs = self.through_independent_codec(&bytes, version);
+                assert_eq!(theirs.as_ref(), Ok(&bytes), "{} v{version} seed {seed}", self.name);
                 for _ in 0..20 {
                     let mut corrupt = bytes.clone();
                     corrupt.truncate(random() as usize % (bytes.len() + 1));
@@ -602,111 +605,120 @@ mod tests {
                         let at = random() as usize % corrupt.len();
                         corrupt[at] = random() as u8;
                     }
-                    assert_decode_memory_is_bounded::<Ours>(&corrupt, version);
+                    self.assert_memory_is_bounded(&corrupt, version);
                 }
                 // A few inputs are large enough that the fixed memory allowance is negligible.
                 let elements_max = if seed < 3 { 400_000 } else { 2_000 };
-                assert_decode_memory_is_bounded::<Ours>(
-                    &grown(&bytes, elements_max, &mut random),
-                    version,
-                );
+                self.assert_memory_is_bounded(&grown(&bytes, elements_max, &mut random), version);
             }
+        }
+
+        fn through_independent_codec(&self, bytes: &[u8], version: i16) -> Result<Vec<u8>, String> {
+            let key = (self.key as i16).try_into().unwrap();
+            let (mut input, mut output) = (bytes.to_vec().into(), Default::default());
+            let encoded = if self.name.ends_with("Request") {
+                RequestKind::decode(key, &mut input, version)
+                    .and_then(|request| request.encode(&mut output, version))
+            } else {
+                ResponseKind::decode(key, &mut input, version)
+                    .and_then(|response| response.encode(&mut output, version))
+            };
+            encoded.map_err(|error| error.to_string())?;
+            input.is_empty().then(|| output.to_vec()).ok_or_else(|| "bytes are left".to_owned())
+        }
+
+        /// Asserts that decoding untrusted bytes stays within the memory bound, whatever counts
+        /// they declare.
+        fn assert_memory_is_bounded(&self, bytes: &[u8], version: i16) {
+            let ((), peak) =
+                runtime::allocations::peak_bytes_of(|| (self.decode_untrusted)(bytes, version));
+            let allowed = 4 * bytes.len() + model::limits::DECODE_BYTES_FREE;
+            assert!(peak <= allowed, "{} v{version}: {peak} for {} bytes", self.name, bytes.len());
         }
     }
 
     #[test]
     fn every_message_agrees_with_an_independent_codec() {
-        use kafka_protocol::messages as theirs;
-        agrees::<ApiVersionsRequest, theirs::ApiVersionsRequest>(0..=4);
-        agrees::<ApiVersionsResponse, theirs::ApiVersionsResponse>(0..=4);
-        agrees::<MetadataRequest, theirs::MetadataRequest>(0..=13);
-        agrees::<MetadataResponse, theirs::MetadataResponse>(0..=13);
-        agrees::<ListOffsetsRequest, theirs::ListOffsetsRequest>(1..=10);
-        agrees::<ListOffsetsResponse, theirs::ListOffsetsResponse>(1..=10);
-        agrees::<FindCoordinatorRequest, theirs::FindCoordinatorRequest>(0..=6);
-        agrees::<FindCoordinatorResponse, theirs::FindCoordinatorResponse>(0..=6);
-        agrees::<CreateTopicsRequest, theirs::CreateTopicsRequest>(2..=7);
-        agrees::<CreateTopicsResponse, theirs::CreateTopicsResponse>(2..=7);
-        agrees::<DeleteTopicsRequest, theirs::DeleteTopicsRequest>(1..=6);
-        agrees::<DeleteTopicsResponse, theirs::DeleteTopicsResponse>(1..=6);
-        agrees::<DeleteRecordsRequest, theirs::DeleteRecordsRequest>(0..=2);
-        agrees::<DeleteRecordsResponse, theirs::DeleteRecordsResponse>(0..=2);
-        agrees::<OffsetForLeaderEpochRequest, theirs::OffsetForLeaderEpochRequest>(2..=4);
-        agrees::<OffsetForLeaderEpochResponse, theirs::OffsetForLeaderEpochResponse>(2..=4);
-        agrees::<DescribeConfigsRequest, theirs::DescribeConfigsRequest>(1..=4);
-        agrees::<DescribeConfigsResponse, theirs::DescribeConfigsResponse>(1..=4);
-        agrees::<CreatePartitionsRequest, theirs::CreatePartitionsRequest>(0..=3);
-        agrees::<CreatePartitionsResponse, theirs::CreatePartitionsResponse>(0..=3);
-        agrees::<DescribeClusterRequest, theirs::DescribeClusterRequest>(0..=2);
-        agrees::<DescribeClusterResponse, theirs::DescribeClusterResponse>(0..=2);
+        agrees::<ApiVersionsRequest>(0..=4);
+        agrees::<ApiVersionsResponse>(0..=4);
+        agrees::<MetadataRequest>(0..=13);
+        agrees::<MetadataResponse>(0..=13);
+        agrees::<ListOffsetsRequest>(1..=10);
+        agrees::<ListOffsetsResponse>(1..=10);
+        agrees::<FindCoordinatorRequest>(0..=6);
+        agrees::<FindCoordinatorResponse>(0..=6);
+        agrees::<CreateTopicsRequest>(2..=7);
+        agrees::<CreateTopicsResponse>(2..=7);
+        agrees::<DeleteTopicsRequest>(1..=6);
+        agrees::<DeleteTopicsResponse>(1..=6);
+        agrees::<DeleteRecordsRequest>(0..=2);
+        agrees::<DeleteRecordsResponse>(0..=2);
+        agrees::<OffsetForLeaderEpochRequest>(2..=4);
+        agrees::<OffsetForLeaderEpochResponse>(2..=4);
+        agrees::<DescribeConfigsRequest>(1..=4);
+        agrees::<DescribeConfigsResponse>(1..=4);
+        agrees::<CreatePartitionsRequest>(0..=3);
+        agrees::<CreatePartitionsResponse>(0..=3);
+        agrees::<DescribeClusterRequest>(0..=2);
+        agrees::<DescribeClusterResponse>(0..=2);
     }
 
     #[test]
     fn group_messages_agree_with_an_independent_codec() {
-        use kafka_protocol::messages as theirs;
-        agrees::<JoinGroupRequest, theirs::JoinGroupRequest>(0..=9);
-        agrees::<JoinGroupResponse, theirs::JoinGroupResponse>(0..=9);
-        agrees::<SyncGroupRequest, theirs::SyncGroupRequest>(0..=5);
-        agrees::<SyncGroupResponse, theirs::SyncGroupResponse>(0..=5);
-        agrees::<HeartbeatRequest, theirs::HeartbeatRequest>(0..=4);
-        agrees::<HeartbeatResponse, theirs::HeartbeatResponse>(0..=4);
-        agrees::<LeaveGroupRequest, theirs::LeaveGroupRequest>(0..=5);
-        agrees::<LeaveGroupResponse, theirs::LeaveGroupResponse>(0..=5);
-        agrees::<OffsetCommitRequest, theirs::OffsetCommitRequest>(2..=9);
-        agrees::<OffsetCommitResponse, theirs::OffsetCommitResponse>(2..=9);
-        agrees::<OffsetFetchRequest, theirs::OffsetFetchRequest>(1..=9);
-        agrees::<OffsetFetchResponse, theirs::OffsetFetchResponse>(1..=9);
-        agrees::<DescribeGroupsRequest, theirs::DescribeGroupsRequest>(0..=6);
-        agrees::<DescribeGroupsResponse, theirs::DescribeGroupsResponse>(0..=6);
-        agrees::<ListGroupsRequest, theirs::ListGroupsRequest>(0..=5);
-        agrees::<ListGroupsResponse, theirs::ListGroupsResponse>(0..=5);
-        agrees::<DeleteGroupsRequest, theirs::DeleteGroupsRequest>(0..=2);
-        agrees::<DeleteGroupsResponse, theirs::DeleteGroupsResponse>(0..=2);
-        agrees::<OffsetDeleteRequest, theirs::OffsetDeleteRequest>(0..=0);
-        agrees::<OffsetDeleteResponse, theirs::OffsetDeleteResponse>(0..=0);
-        agrees::<ConsumerGroupHeartbeatRequest, theirs::ConsumerGroupHeartbeatRequest>(0..=1);
-        agrees::<ConsumerGroupHeartbeatResponse, theirs::ConsumerGroupHeartbeatResponse>(0..=1);
-        agrees::<ConsumerGroupDescribeRequest, theirs::ConsumerGroupDescribeRequest>(0..=1);
-        agrees::<ConsumerGroupDescribeResponse, theirs::ConsumerGroupDescribeResponse>(0..=1);
+        agrees::<JoinGroupRequest>(0..=9);
+        agrees::<JoinGroupResponse>(0..=9);
+        agrees::<SyncGroupRequest>(0..=5);
+        agrees::<SyncGroupResponse>(0..=5);
+        agrees::<HeartbeatRequest>(0..=4);
+        agrees::<HeartbeatResponse>(0..=4);
+        agrees::<LeaveGroupRequest>(0..=5);
+        agrees::<LeaveGroupResponse>(0..=5);
+        agrees::<OffsetCommitRequest>(2..=9);
+        agrees::<OffsetCommitResponse>(2..=9);
+        agrees::<OffsetFetchRequest>(1..=9);
+        agrees::<OffsetFetchResponse>(1..=9);
+        agrees::<DescribeGroupsRequest>(0..=6);
+        agrees::<DescribeGroupsResponse>(0..=6);
+        agrees::<ListGroupsRequest>(0..=5);
+        agrees::<ListGroupsResponse>(0..=5);
+        agrees::<DeleteGroupsRequest>(0..=2);
+        agrees::<DeleteGroupsResponse>(0..=2);
+        agrees::<OffsetDeleteRequest>(0..=0);
+        agrees::<OffsetDeleteResponse>(0..=0);
+        agrees::<ConsumerGroupHeartbeatRequest>(0..=1);
+        agrees::<ConsumerGroupHeartbeatResponse>(0..=1);
+        agrees::<ConsumerGroupDescribeRequest>(0..=1);
+        agrees::<ConsumerGroupDescribeResponse>(0..=1);
     }
 
     /// The independent codec supports the versions of Kafka 4.1. `share_messages_of_later_versions`
     /// covers the newer ones.
     #[test]
     fn share_messages_agree_with_an_independent_codec() {
-        use kafka_protocol::messages as theirs;
-        agrees::<ShareGroupHeartbeatRequest, theirs::ShareGroupHeartbeatRequest>(1..=1);
-        agrees::<ShareGroupHeartbeatResponse, theirs::ShareGroupHeartbeatResponse>(1..=1);
-        agrees::<ShareGroupDescribeRequest, theirs::ShareGroupDescribeRequest>(1..=1);
-        agrees::<ShareGroupDescribeResponse, theirs::ShareGroupDescribeResponse>(1..=1);
-        agrees::<ShareFetchRequest, theirs::ShareFetchRequest>(1..=1);
-        agrees::<ShareFetchResponse, theirs::ShareFetchResponse>(1..=1);
-        agrees::<ShareAcknowledgeRequest, theirs::ShareAcknowledgeRequest>(1..=1);
-        agrees::<ShareAcknowledgeResponse, theirs::ShareAcknowledgeResponse>(1..=1);
-        agrees::<DescribeShareGroupOffsetsRequest, theirs::DescribeShareGroupOffsetsRequest>(0..=0);
-        agrees::<DescribeShareGroupOffsetsResponse, theirs::DescribeShareGroupOffsetsResponse>(
-            0..=0,
-        );
-        agrees::<AlterShareGroupOffsetsRequest, theirs::AlterShareGroupOffsetsRequest>(0..=0);
-        agrees::<AlterShareGroupOffsetsResponse, theirs::AlterShareGroupOffsetsResponse>(0..=0);
-        agrees::<DeleteShareGroupOffsetsRequest, theirs::DeleteShareGroupOffsetsRequest>(0..=0);
-        agrees::<DeleteShareGroupOffsetsResponse, theirs::DeleteShareGroupOffsetsResponse>(0..=0);
-        agrees::<InitializeShareGroupStateRequest, theirs::InitializeShareGroupStateRequest>(0..=0);
-        agrees::<InitializeShareGroupStateResponse, theirs::InitializeShareGroupStateResponse>(
-            0..=0,
-        );
-        agrees::<ReadShareGroupStateRequest, theirs::ReadShareGroupStateRequest>(0..=0);
-        agrees::<ReadShareGroupStateResponse, theirs::ReadShareGroupStateResponse>(0..=0);
-        agrees::<WriteShareGroupStateRequest, theirs::WriteShareGroupStateRequest>(0..=0);
-        agrees::<WriteShareGroupStateResponse, theirs::WriteShareGroupStateResponse>(0..=0);
-        agrees::<DeleteShareGroupStateRequest, theirs::DeleteShareGroupStateRequest>(0..=0);
-        agrees::<DeleteShareGroupStateResponse, theirs::DeleteShareGroupStateResponse>(0..=0);
-        agrees::<ReadShareGroupStateSummaryRequest, theirs::ReadShareGroupStateSummaryRequest>(
-            0..=0,
-        );
-        agrees::<ReadShareGroupStateSummaryResponse, theirs::ReadShareGroupStateSummaryResponse>(
-            0..=0,
-        );
+        agrees::<ShareGroupHeartbeatRequest>(1..=1);
+        agrees::<ShareGroupHeartbeatResponse>(1..=1);
+        agrees::<ShareGroupDescribeRequest>(1..=1);
+        agrees::<ShareGroupDescribeResponse>(1..=1);
+        agrees::<ShareFetchRequest>(1..=1);
+        agrees::<ShareFetchResponse>(1..=1);
+        agrees::<ShareAcknowledgeRequest>(1..=1);
+        agrees::<ShareAcknowledgeResponse>(1..=1);
+        agrees::<DescribeShareGroupOffsetsRequest>(0..=0);
+        agrees::<DescribeShareGroupOffsetsResponse>(0..=0);
+        agrees::<AlterShareGroupOffsetsRequest>(0..=0);
+        agrees::<AlterShareGroupOffsetsResponse>(0..=0);
+        agrees::<DeleteShareGroupOffsetsRequest>(0..=0);
+        agrees::<DeleteShareGroupOffsetsResponse>(0..=0);
+        agrees::<InitializeShareGroupStateRequest>(0..=0);
+        agrees::<InitializeShareGroupStateResponse>(0..=0);
+        agrees::<ReadShareGroupStateRequest>(0..=0);
+        agrees::<ReadShareGroupStateResponse>(0..=0);
+        agrees::<WriteShareGroupStateRequest>(0..=0);
+        agrees::<WriteShareGroupStateResponse>(0..=0);
+        agrees::<DeleteShareGroupStateRequest>(0..=0);
+        agrees::<DeleteShareGroupStateResponse>(0..=0);
+        agrees::<ReadShareGroupStateSummaryRequest>(0..=0);
+        agrees::<ReadShareGroupStateSummaryResponse>(0..=0);
     }
 
     /// The independent codec lacks these versions, so this test checks the bytes of their new
@@ -828,117 +840,102 @@ mod tests {
 
     #[test]
     fn transaction_messages_agree_with_an_independent_codec() {
-        use kafka_protocol::messages as theirs;
-        agrees::<InitProducerIdRequest, theirs::InitProducerIdRequest>(0..=5);
-        agrees::<InitProducerIdResponse, theirs::InitProducerIdResponse>(0..=5);
-        agrees::<AddPartitionsToTxnRequest, theirs::AddPartitionsToTxnRequest>(0..=5);
-        agrees::<AddPartitionsToTxnResponse, theirs::AddPartitionsToTxnResponse>(0..=5);
-        agrees::<AddOffsetsToTxnRequest, theirs::AddOffsetsToTxnRequest>(0..=4);
-        agrees::<AddOffsetsToTxnResponse, theirs::AddOffsetsToTxnResponse>(0..=4);
-        agrees::<EndTxnRequest, theirs::EndTxnRequest>(0..=5);
-        agrees::<EndTxnResponse, theirs::EndTxnResponse>(0..=5);
-        agrees::<WriteTxnMarkersRequest, theirs::WriteTxnMarkersRequest>(1..=1);
-        agrees::<WriteTxnMarkersResponse, theirs::WriteTxnMarkersResponse>(1..=1);
-        agrees::<TxnOffsetCommitRequest, theirs::TxnOffsetCommitRequest>(0..=5);
-        agrees::<TxnOffsetCommitResponse, theirs::TxnOffsetCommitResponse>(0..=5);
+        agrees::<InitProducerIdRequest>(0..=5);
+        agrees::<InitProducerIdResponse>(0..=5);
+        agrees::<AddPartitionsToTxnRequest>(0..=5);
+        agrees::<AddPartitionsToTxnResponse>(0..=5);
+        agrees::<AddOffsetsToTxnRequest>(0..=4);
+        agrees::<AddOffsetsToTxnResponse>(0..=4);
+        agrees::<EndTxnRequest>(0..=5);
+        agrees::<EndTxnResponse>(0..=5);
+        agrees::<WriteTxnMarkersRequest>(1..=1);
+        agrees::<WriteTxnMarkersResponse>(1..=1);
+        agrees::<TxnOffsetCommitRequest>(0..=5);
+        agrees::<TxnOffsetCommitResponse>(0..=5);
     }
 
     #[test]
     fn admin_messages_agree_with_an_independent_codec() {
-        use kafka_protocol::messages as theirs;
-        agrees::<AlterConfigsRequest, theirs::AlterConfigsRequest>(0..=2);
-        agrees::<AlterConfigsResponse, theirs::AlterConfigsResponse>(0..=2);
-        agrees::<IncrementalAlterConfigsRequest, theirs::IncrementalAlterConfigsRequest>(0..=1);
-        agrees::<IncrementalAlterConfigsResponse, theirs::IncrementalAlterConfigsResponse>(0..=1);
-        agrees::<AlterReplicaLogDirsRequest, theirs::AlterReplicaLogDirsRequest>(1..=2);
-        agrees::<AlterReplicaLogDirsResponse, theirs::AlterReplicaLogDirsResponse>(1..=2);
-        agrees::<DescribeLogDirsRequest, theirs::DescribeLogDirsRequest>(1..=4);
-        agrees::<DescribeLogDirsResponse, theirs::DescribeLogDirsResponse>(1..=4);
-        agrees::<ElectLeadersRequest, theirs::ElectLeadersRequest>(0..=2);
-        agrees::<ElectLeadersResponse, theirs::ElectLeadersResponse>(0..=2);
-        agrees::<AlterPartitionReassignmentsRequest, theirs::AlterPartitionReassignmentsRequest>(
-            0..=1,
-        );
-        agrees::<AlterPartitionReassignmentsResponse, theirs::AlterPartitionReassignmentsResponse>(
-            0..=1,
-        );
-        agrees::<ListPartitionReassignmentsRequest, theirs::ListPartitionReassignmentsRequest>(
-            0..=0,
-        );
-        agrees::<ListPartitionReassignmentsResponse, theirs::ListPartitionReassignmentsResponse>(
-            0..=0,
-        );
-        agrees::<DescribeProducersRequest, theirs::DescribeProducersRequest>(0..=0);
-        agrees::<DescribeProducersResponse, theirs::DescribeProducersResponse>(0..=0);
-        agrees::<DescribeTransactionsRequest, theirs::DescribeTransactionsRequest>(0..=0);
-        agrees::<DescribeTransactionsResponse, theirs::DescribeTransactionsResponse>(0..=0);
-        agrees::<ListTransactionsRequest, theirs::ListTransactionsRequest>(0..=2);
-        agrees::<ListTransactionsResponse, theirs::ListTransactionsResponse>(0..=2);
-        agrees::<DescribeAclsRequest, theirs::DescribeAclsRequest>(1..=3);
-        agrees::<DescribeAclsResponse, theirs::DescribeAclsResponse>(1..=3);
-        agrees::<CreateAclsRequest, theirs::CreateAclsRequest>(1..=3);
-        agrees::<CreateAclsResponse, theirs::CreateAclsResponse>(1..=3);
-        agrees::<DeleteAclsRequest, theirs::DeleteAclsRequest>(1..=3);
-        agrees::<DeleteAclsResponse, theirs::DeleteAclsResponse>(1..=3);
-        agrees::<DescribeClientQuotasRequest, theirs::DescribeClientQuotasRequest>(0..=1);
-        agrees::<DescribeClientQuotasResponse, theirs::DescribeClientQuotasResponse>(0..=1);
-        agrees::<AlterClientQuotasRequest, theirs::AlterClientQuotasRequest>(0..=1);
-        agrees::<AlterClientQuotasResponse, theirs::AlterClientQuotasResponse>(0..=1);
-        agrees::<DescribeUserScramCredentialsRequest, theirs::DescribeUserScramCredentialsRequest>(
-            0..=0,
-        );
-        agrees::<DescribeUserScramCredentialsResponse, theirs::DescribeUserScramCredentialsResponse>(
-            0..=0,
-        );
-        agrees::<SaslHandshakeRequest, theirs::SaslHandshakeRequest>(0..=1);
-        agrees::<SaslHandshakeResponse, theirs::SaslHandshakeResponse>(0..=1);
-        agrees::<SaslAuthenticateRequest, theirs::SaslAuthenticateRequest>(0..=2);
-        agrees::<SaslAuthenticateResponse, theirs::SaslAuthenticateResponse>(0..=2);
-        agrees::<DescribeQuorumRequest, theirs::DescribeQuorumRequest>(0..=2);
-        agrees::<DescribeQuorumResponse, theirs::DescribeQuorumResponse>(0..=2);
-        agrees::<UnregisterBrokerRequest, theirs::UnregisterBrokerRequest>(0..=0);
-        agrees::<UnregisterBrokerResponse, theirs::UnregisterBrokerResponse>(0..=0);
-        agrees::<UpdateFeaturesRequest, theirs::UpdateFeaturesRequest>(0..=2);
-        agrees::<UpdateFeaturesResponse, theirs::UpdateFeaturesResponse>(0..=2);
-        agrees::<ListConfigResourcesRequest, theirs::ListConfigResourcesRequest>(0..=1);
-        agrees::<ListConfigResourcesResponse, theirs::ListConfigResourcesResponse>(0..=1);
-        agrees::<DescribeTopicPartitionsRequest, theirs::DescribeTopicPartitionsRequest>(0..=0);
-        agrees::<DescribeTopicPartitionsResponse, theirs::DescribeTopicPartitionsResponse>(0..=0);
+        agrees::<AlterConfigsRequest>(0..=2);
+        agrees::<AlterConfigsResponse>(0..=2);
+        agrees::<IncrementalAlterConfigsRequest>(0..=1);
+        agrees::<IncrementalAlterConfigsResponse>(0..=1);
+        agrees::<AlterReplicaLogDirsRequest>(1..=2);
+        agrees::<AlterReplicaLogDirsResponse>(1..=2);
+        agrees::<DescribeLogDirsRequest>(1..=4);
+        agrees::<DescribeLogDirsResponse>(1..=4);
+        agrees::<ElectLeadersRequest>(0..=2);
+        agrees::<ElectLeadersResponse>(0..=2);
+        agrees::<AlterPartitionReassignmentsRequest>(0..=1);
+        agrees::<AlterPartitionReassignmentsResponse>(0..=1);
+        agrees::<ListPartitionReassignmentsRequest>(0..=0);
+        agrees::<ListPartitionReassignmentsResponse>(0..=0);
+        agrees::<DescribeProducersRequest>(0..=0);
+        agrees::<DescribeProducersResponse>(0..=0);
+        agrees::<DescribeTransactionsRequest>(0..=0);
+        agrees::<DescribeTransactionsResponse>(0..=0);
+        agrees::<ListTransactionsRequest>(0..=2);
+        agrees::<ListTransactionsResponse>(0..=2);
+        agrees::<DescribeAclsRequest>(1..=3);
+        agrees::<DescribeAclsResponse>(1..=3);
+        agrees::<CreateAclsRequest>(1..=3);
+        agrees::<CreateAclsResponse>(1..=3);
+        agrees::<DeleteAclsRequest>(1..=3);
+        agrees::<DeleteAclsResponse>(1..=3);
+        agrees::<DescribeClientQuotasRequest>(0..=1);
+        agrees::<DescribeClientQuotasResponse>(0..=1);
+        agrees::<AlterClientQuotasRequest>(0..=1);
+        agrees::<AlterClientQuotasResponse>(0..=1);
+        agrees::<DescribeUserScramCredentialsRequest>(0..=0);
+        agrees::<DescribeUserScramCredentialsResponse>(0..=0);
+        agrees::<SaslHandshakeRequest>(0..=1);
+        agrees::<SaslHandshakeResponse>(0..=1);
+        agrees::<SaslAuthenticateRequest>(0..=2);
+        agrees::<SaslAuthenticateResponse>(0..=2);
+        agrees::<DescribeQuorumRequest>(0..=2);
+        agrees::<DescribeQuorumResponse>(0..=2);
+        agrees::<UnregisterBrokerRequest>(0..=0);
+        agrees::<UnregisterBrokerResponse>(0..=0);
+        agrees::<UpdateFeaturesRequest>(0..=2);
+        agrees::<UpdateFeaturesResponse>(0..=2);
+        agrees::<ListConfigResourcesRequest>(0..=1);
+        agrees::<ListConfigResourcesResponse>(0..=1);
+        agrees::<DescribeTopicPartitionsRequest>(0..=0);
+        agrees::<DescribeTopicPartitionsResponse>(0..=0);
     }
 
     #[test]
     fn messages_of_controllers_agree_with_an_independent_codec() {
-        use kafka_protocol::messages as theirs;
-        agrees::<BrokerRegistrationRequest, theirs::BrokerRegistrationRequest>(0..=4);
-        agrees::<BrokerRegistrationResponse, theirs::BrokerRegistrationResponse>(0..=4);
-        agrees::<BrokerHeartbeatRequest, theirs::BrokerHeartbeatRequest>(0..=1);
-        agrees::<BrokerHeartbeatResponse, theirs::BrokerHeartbeatResponse>(0..=1);
-        agrees::<AlterPartitionRequest, theirs::AlterPartitionRequest>(2..=3);
-        agrees::<AlterPartitionResponse, theirs::AlterPartitionResponse>(2..=3);
-        agrees::<AllocateProducerIdsRequest, theirs::AllocateProducerIdsRequest>(0..=0);
-        agrees::<AllocateProducerIdsResponse, theirs::AllocateProducerIdsResponse>(0..=0);
-        agrees::<AssignReplicasToDirsRequest, theirs::AssignReplicasToDirsRequest>(0..=0);
-        agrees::<AssignReplicasToDirsResponse, theirs::AssignReplicasToDirsResponse>(0..=0);
-        agrees::<EnvelopeRequest, theirs::EnvelopeRequest>(0..=0);
-        agrees::<EnvelopeResponse, theirs::EnvelopeResponse>(0..=0);
-        agrees::<FetchSnapshotRequest, theirs::FetchSnapshotRequest>(0..=1);
-        agrees::<FetchSnapshotResponse, theirs::FetchSnapshotResponse>(0..=1);
-        agrees::<VoteRequest, theirs::VoteRequest>(0..=2);
-        agrees::<VoteResponse, theirs::VoteResponse>(0..=2);
-        agrees::<BeginQuorumEpochRequest, theirs::BeginQuorumEpochRequest>(0..=1);
-        agrees::<BeginQuorumEpochResponse, theirs::BeginQuorumEpochResponse>(0..=1);
-        agrees::<EndQuorumEpochRequest, theirs::EndQuorumEpochRequest>(0..=1);
-        agrees::<EndQuorumEpochResponse, theirs::EndQuorumEpochResponse>(0..=1);
-        agrees::<ControllerRegistrationRequest, theirs::ControllerRegistrationRequest>(0..=0);
-        agrees::<ControllerRegistrationResponse, theirs::ControllerRegistrationResponse>(0..=0);
-        agrees::<AddRaftVoterRequest, theirs::AddRaftVoterRequest>(0..=0);
-        agrees::<AddRaftVoterResponse, theirs::AddRaftVoterResponse>(0..=0);
-        agrees::<RemoveRaftVoterRequest, theirs::RemoveRaftVoterRequest>(0..=0);
-        agrees::<RemoveRaftVoterResponse, theirs::RemoveRaftVoterResponse>(0..=0);
-        agrees::<UpdateRaftVoterRequest, theirs::UpdateRaftVoterRequest>(0..=0);
-        agrees::<UpdateRaftVoterResponse, theirs::UpdateRaftVoterResponse>(0..=0);
-        agrees::<LogFetchRequest, theirs::FetchRequest>(15..=17);
-        agrees::<LogFetchResponse, theirs::FetchResponse>(15..=17);
+        agrees::<BrokerRegistrationRequest>(0..=4);
+        agrees::<BrokerRegistrationResponse>(0..=4);
+        agrees::<BrokerHeartbeatRequest>(0..=1);
+        agrees::<BrokerHeartbeatResponse>(0..=1);
+        agrees::<AlterPartitionRequest>(2..=3);
+        agrees::<AlterPartitionResponse>(2..=3);
+        agrees::<AllocateProducerIdsRequest>(0..=0);
+        agrees::<AllocateProducerIdsResponse>(0..=0);
+        agrees::<AssignReplicasToDirsRequest>(0..=0);
+        agrees::<AssignReplicasToDirsResponse>(0..=0);
+        agrees::<EnvelopeRequest>(0..=0);
+        agrees::<EnvelopeResponse>(0..=0);
+        agrees::<FetchSnapshotRequest>(0..=1);
+        agrees::<FetchSnapshotResponse>(0..=1);
+        agrees::<VoteRequest>(0..=2);
+        agrees::<VoteResponse>(0..=2);
+        agrees::<BeginQuorumEpochRequest>(0..=1);
+        agrees::<BeginQuorumEpochResponse>(0..=1);
+        agrees::<EndQuorumEpochRequest>(0..=1);
+        agrees::<EndQuorumEpochResponse>(0..=1);
+        agrees::<ControllerRegistrationRequest>(0..=0);
+        agrees::<ControllerRegistrationResponse>(0..=0);
+        agrees::<AddRaftVoterRequest>(0..=0);
+        agrees::<AddRaftVoterResponse>(0..=0);
+        agrees::<RemoveRaftVoterRequest>(0..=0);
+        agrees::<RemoveRaftVoterResponse>(0..=0);
+        agrees::<UpdateRaftVoterRequest>(0..=0);
+        agrees::<UpdateRaftVoterResponse>(0..=0);
+        agrees::<LogFetchRequest>(15..=17);
+        agrees::<LogFetchResponse>(15..=17);
     }
 
     #[test]
