@@ -21,7 +21,13 @@ pub fn failed_seeds() -> Result<BTreeMap<String, BTreeSet<u64>>, String> {
 }
 
 fn parse(text: &str) -> Result<BTreeMap<String, BTreeSet<u64>>, String> {
-    toml::from_str(text).map_err(|error| error.to_string())
+    let tables: BTreeMap<String, BTreeMap<String, BTreeSet<u64>>> =
+        toml::from_str(text).map_err(|error| error.to_string())?;
+    let fixed = |(simulation, mut lists): (String, BTreeMap<_, _>)| match lists.remove("fixed") {
+        Some(seeds) if lists.is_empty() => Ok((simulation, seeds)),
+        _ => Err(format!("[{simulation}] must have only the list `fixed`")),
+    };
+    tables.into_iter().map(fixed).collect()
 }
 
 /// Calls `run` with the seeds `0..runs`, and then with the seeds that [`FAILED_SEEDS`] lists for
@@ -141,8 +147,8 @@ mod tests {
 
     #[test]
     fn entry_that_would_not_be_replayed_is_refused() {
-        assert_eq!(parse("a = [70]").unwrap()["a"], [70].into());
-        for text in ["a = [-1]", "a = 1", "[a]\nopen = [1]"] {
+        assert_eq!(parse("a.fixed = [70]").unwrap()["a"], [70].into());
+        for text in ["a.fixed = [-1]", "a = [1]", "[a]\nfixed = []\nopen = [1]"] {
             assert!(parse(text).is_err(), "{text}");
         }
     }
