@@ -231,6 +231,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: cargo xtask check"]
     fn compare_detects_real_differences_and_ignores_noise() {
         let mut random = Random::new(3);
         let (mut false_claims, mut missed) = (0, 0);

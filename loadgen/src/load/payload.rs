@@ -279,6 +279,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: cargo xtask check"]
     fn payloads_have_the_requested_compressibility() {
         assert!(ratio("random", 0.0) > 0.99);
         for requested in [0.25, 0.5, 0.75] {

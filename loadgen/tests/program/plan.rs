@@ -165,6 +165,7 @@ fn tiered_storage_is_sized_and_priced_beside_the_plan_without_it() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn workload_options_change_a_loaded_plan_and_persist_in_its_plan_json() {
     let plan = Plan::of_earlier("--record-size 10000 --groups 5 --consumers 999 --peak-factor 1.5");
     assert_eq!(
@@ -206,6 +207,7 @@ fn public_sizing_questions_get_answers_near_those_of_their_sources() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_workload_without_a_design_names_its_limit_and_inputs_that_have_one() {
     for (flags, limit) in [
         ("--target-rate 5GB --target-brokers 3", "disk reads and writes"),
@@ -378,6 +380,7 @@ fn plan_for_the_computed_capacity_of_ten_brokers_needs_exactly_ten_brokers() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn runs_validate_and_refine_only_their_own_shape_and_only_within_the_objective() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/program/fixtures/validated-plan.json");
     let mut json: Value = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
@@ -421,6 +424,7 @@ fn validation_runs_a_stated_fraction_three_times_and_counts_store_requests() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn a_change_of_the_broker_count_ends_the_measurement_without_a_plan() {
     let mut cluster = testkit::Cluster::new(1..=2, |id| {
         let roles = if id == 1 { "broker,controller" } else { "broker" };
@@ -803,6 +807,7 @@ fn a_stored_default_does_not_lift_the_limit_of_replicas() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn settings_that_brokers_refuse_and_uneven_producers_or_keys_cause_a_warning() {
     for (flags, text) in [
         ("--segment-size 4G", "Check --segment-size"),

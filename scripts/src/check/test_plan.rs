@@ -131,8 +131,8 @@ pub(crate) struct Test {
     /// The name by which nextest knows the binary.
     pub(crate) binary_id: String,
     pub(crate) name: String,
-    /// Whether `cargo test` builds its package.
-    is_default_member: bool,
+    /// Whether `cargo test` builds its binary.
+    is_in_cargo_test: bool,
     pub(crate) tier: Tier,
     /// The text of its `ignore` attribute, or empty.
     reason: String,
@@ -166,7 +166,7 @@ impl Test {
 
     /// Whether the gate runs the test after `cargo test`, which does not.
     pub(crate) fn is_left_to_gate(&self) -> bool {
-        self.tier == Tier::Gate || self.tier == Tier::Plain && !self.is_default_member
+        self.tier == Tier::Gate || self.tier == Tier::Plain && !self.is_in_cargo_test
     }
 
     /// Whether the gate runs the first and the recorded seeds, and the long check the others.
@@ -255,12 +255,11 @@ fn stored_json(job: Job, file: &str) -> Result<Value, String> {
 
 /// Builds every test binary and every program, and lists the tests that a check can run.
 pub(crate) fn build() -> Result<Built, String> {
-    let list = "nextest list --cargo-quiet --list-type=binaries-only --message-format=json --tests --bench=*";
+    let list = "nextest list --cargo-quiet --list-type=binaries-only --message-format=json --tests --test=* --bench=*";
     let list: Vec<_> = list.split(' ').chain(PACKAGES).collect();
     let binaries = stored_json(Job::new("test build", cargo_plugins::nextest()?, &list), BINARIES)?;
     let metadata = Job::new("list of packages", "cargo", &["metadata", "--format-version=1"]);
     let metadata = stored_json(metadata, METADATA)?;
-    let defaults = metadata["workspace_default_members"].as_array().ok_or("no default members")?;
     let (mut tests, mut benchmarks) = (Vec::new(), Vec::new());
     for (binary_id, binary) in binaries["rust-binaries"].as_object().into_iter().flatten() {
         let text = |key: &str| binary[key].as_str().unwrap_or_default().to_owned();
@@ -277,7 +276,7 @@ pub(crate) fn build() -> Result<Built, String> {
                 target: text("binary-name"),
                 binary_id: binary_id.clone(),
                 name,
-                is_default_member: defaults.contains(&binary["package-id"]),
+                is_in_cargo_test: is_in_cargo_test(binary, &metadata),
             });
         }
     }
@@ -288,6 +287,18 @@ pub(crate) fn build() -> Result<Built, String> {
         Some(module) => Err(format!("the test plan names {module}, which has no tests")),
         None => Ok(Built { tests, benchmarks }),
     }
+}
+
+/// Whether a binary belongs to a default member, and its target does not have `test = false`.
+fn is_in_cargo_test(binary: &Value, metadata: &Value) -> bool {
+    fn items(list: &Value) -> impl Iterator<Item = &Value> {
+        list.as_array().into_iter().flatten()
+    }
+    let id = &binary["package-id"];
+    let package = items(&metadata["packages"]).filter(|package| package["id"] == *id);
+    let mut targets = package.flat_map(|package| items(&package["targets"]));
+    items(&metadata["workspace_default_members"]).any(|member| member == id)
+        && targets.any(|target| target["name"] == binary["binary-name"] && target["test"] == true)
 }
 
 /// The name of each test in a binary and, if it is ignored, the text of its attribute.

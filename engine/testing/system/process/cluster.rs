@@ -149,6 +149,7 @@ fn acknowledged_records_survive_killing_all_nodes() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn cluster_grows_from_one_node_and_changes_voters() {
     let mut cluster = new_cluster(&[]);
     spawn_through(&mut cluster, 0, 0);
@@ -195,6 +196,7 @@ fn cluster_grows_from_one_node_and_changes_voters() {
 /// Two of three controllers lose their disks. The quorum is unavailable until the operator recovers
 /// it on the survivor.
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn last_controller_recovers_quorum_on_operator_command() {
     let mut cluster = started_cluster(&[]);
     wait_for_voters(&cluster, &[1, 2, 3]);
@@ -392,6 +394,7 @@ fn controller_finds_metadata_log_after_log_dirs_are_reordered() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn interrupted_move_of_all_replicas_off_a_broker_completes_when_balance_is_rerun() {
     let cluster = started_cluster(&[]);
     wait_for_voters(&cluster, &[1, 2, 3]);
@@ -448,6 +451,7 @@ fn cluster_describe_without_quorum_reports_state_and_suggests_recovery() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn restart_check_passes_only_when_other_replicas_are_in_sync() {
     let mut cluster = started_cluster(&[]);
     on_any_broker(&cluster, |client| ensure_topic(client, "t", 3));
@@ -700,6 +704,7 @@ fn idle_partition_is_replicated_immediately_after_append() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn broker_joins_through_one_controller_address_or_reports_why_not() {
     let mut clusters = [new_cluster(&[]), new_cluster(&[])];
     for cluster in &mut clusters {

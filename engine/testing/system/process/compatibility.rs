@@ -91,6 +91,7 @@ fn cordoned_directory_gets_no_new_partition() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn cordoned_broker_gets_no_new_replica_and_keeps_its_own() {
     let cluster = three_nodes(&[]);
     let at = &cluster.nodes[2].address;

@@ -320,6 +320,7 @@ fn repair_truncation_reports_and_quarantines_tail_cache_data() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn copied_log_dir_neither_uses_nor_destroys_tail_cache_of_original() {
     let args = ["--weir.tail.shared", "/dev/shm"];
     let (mut original, mut copy) = (start_broker(&args), start_broker(&args));

@@ -87,6 +87,7 @@ fn verdict_of(ended: &Ended, metric: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn compare_reports_a_tail_regression_that_upper_bounds_prove() {
     let stall = Some((Stalled::All, Period::once(0.7, 0.4)));
     let clusters = [plain_cluster(), Cluster { stall, ..plain_cluster() }];
@@ -110,6 +111,7 @@ fn compare_reports_a_tail_regression_that_upper_bounds_prove() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn compare_is_inconclusive_if_loadgens_own_delay_can_hide_a_regression() {
     let stall = Some((Stalled::All, Period::once(0.7, 0.06)));
     let (ended, _) = compare(&[plain_cluster(), Cluster { stall, ..plain_cluster() }]);

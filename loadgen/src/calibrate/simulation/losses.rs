@@ -75,6 +75,7 @@ fn group_that_retention_keeps_overtaking_has_a_growing_lag() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn foreign_records_do_not_prolong_the_drain() {
     for acks in ["0", "1"] {
         let cluster = Cluster { has_foreign: true, ..lagging(0.5) };

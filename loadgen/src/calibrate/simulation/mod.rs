@@ -162,6 +162,7 @@ fn result_of(seed: u64, flags: &str, scenario: &Scenario) -> Value {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn any_schedule_passes_behind_a_long_link_and_fails_behind_a_narrow_one() {
     let long = Cluster { round_trip: 0.3, ..plain_cluster() };
     let narrow = Cluster { produce_bandwidth: Some(1000.0), ..plain_cluster() };
@@ -209,6 +210,7 @@ fn emulated_end_to_end_tool_has_one_record_in_flight() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn duration_starts_when_the_backlog_is_drained_or_has_stopped_shrinking() {
     // The backlog of 120 records takes 6 s to build, and 6 s to drain at 40 records/s.
     for (ratio, consume_rate, agents, expected_s) in

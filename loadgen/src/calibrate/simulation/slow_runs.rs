@@ -76,6 +76,7 @@ fn default_warmup_is_not_extended_by_a_sparse_load_or_where_its_length_matters()
 }
 
 #[test]
+#[ignore = "slow: cargo xtask check"]
 fn slow_run_names_the_limit_that_the_evidence_shows_and_its_next_command_passes() {
     for seed in 0..8 {
         let random = &mut Random::new(seed);
