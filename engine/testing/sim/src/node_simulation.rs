@@ -502,9 +502,11 @@ impl Life {
     async fn run(self) {
         let node = match self.start().await {
             Ok(node) => node,
+            Err(_) if self.has_faults => return,
             Err(error) => {
-                assert!(self.has_faults, "a start failed without faults: {error}");
-                return;
+                // After a power cut, the code runs on until it waits, and its errors mean nothing.
+                timer::sleep(Duration::from_millis(1)).await;
+                panic!("a start failed without faults: {error}");
             }
         };
         self.check_logs(&node, true).await;
