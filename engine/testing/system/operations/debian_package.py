@@ -129,7 +129,7 @@ def install(host):
         host.run(f"test -s /usr/share/zsh/vendor-completions/_{program}")
         host.run(f"test -s /usr/share/fish/vendor_completions.d/{program}.fish")
     host.run("test -s /usr/share/man/man1/weir-serve.1.gz")
-    assert "rustls" in host.run("zcat /usr/share/doc/weir/THIRD-PARTY-LICENSES.gz")
+    assert "rustls" in host.run("cat /usr/share/doc/weir/THIRD-PARTY-LICENSES")
 
 
 def listening(host):

@@ -5,6 +5,7 @@ import shlex
 import subprocess
 from functools import partial
 from pathlib import Path
+from string import Template
 
 import examples
 import pages
@@ -23,6 +24,7 @@ FOLLOWED = [
 ]
 # A command starts a line or follows a pipe, and ends before the next operator or comment.
 COMMAND = re.compile(r"""(?m)(?:^|\| )((?:weir|loadgen) (?:'[^']*'|"[^"]*"|[^|&;<>#)\n])*)""")
+ASSIGNMENT = re.compile(r"(?m)^([A-Z]+)='(--[^']*)'")
 UNKNOWN = re.compile(r"unexpected argument|unrecognized subcommand")
 
 
@@ -46,6 +48,8 @@ def is_known(command):
 def every_command_is_known(site):
     sections = [own for page in extract(site).rglob("*.md") for _, own in pages.sections(page)]
     scripts = [block.text for own in sections for block in own if block.language == "sh"]
+    variables = dict(pair for script in scripts for pair in ASSIGNMENT.findall(script))
+    scripts = [Template(script).safe_substitute(variables) for script in scripts]
     commands = {command for script in scripts for command in COMMAND.findall(script)}
     assert len(commands) > 100, f"only {len(commands)} commands were found"
     assert not is_known("weir topic trim orders") and not is_known("loadgen --no-such-flag")
