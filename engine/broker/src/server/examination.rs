@@ -15,6 +15,21 @@ use storage::directory::data_dirs;
 use storage::error::{DUPLICATE_REMEDY, MISSING_REMEDY};
 use wire::messages::ControllerListener;
 
+/// A problem with which a node still starts.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Defect {
+    /// What is wrong.
+    pub cause: String,
+    /// What the operator can do.
+    pub remedy: &'static str,
+    /// Whether the node lacks records that it had, or cannot serve them.
+    pub loses_data: bool,
+}
+
+/// A broker cannot tell from its own directories whether a partition has other replicas.
+const MISSING_REPLICA_REMEDY: &str = "mount the missing directory or restore it from a backup; \
+    otherwise a start replicates those that have another replica, and the others are lost";
+
 /// Checks that a start could replay the journals of a log directory that no broker uses.
 ///
 /// # Errors
@@ -26,13 +41,14 @@ pub async fn examine_journals(config: &Config, dir: &Path) -> Result<(), String>
 }
 
 /// Checks that a start would accept the log directories and the metadata log. Returns the
-/// warnings of that start, each with its remedy.
+/// defects with which it would start.
 ///
 /// # Errors
 /// The text with which the start would fail.
-pub async fn examine_data(config: &Config) -> Result<Vec<(String, &'static str)>, String> {
+pub async fn examine_data(config: &Config) -> Result<Vec<Defect>, String> {
     host_limits::check_directories(config).await?;
-    let (mut owner, mut warnings) = (Owner::default(), Vec::new());
+    let (mut owner, mut defects) = (Owner::default(), Vec::new());
+    let warning = |cause, remedy| Defect { cause, remedy, loses_data: false };
     if config.is_broker() {
         let found = data_dirs::examine(&config.data_dirs, config.node_id).await;
         let found = found.map_err(|error| error.to_string())?;
@@ -41,26 +57,23 @@ pub async fn examine_data(config: &Config) -> Result<Vec<(String, &'static str)>
         owner = check_stored(config, &stored).await?;
         let remedy =
             "mount the missing volume and list it in log.dirs, unless you have replaced it";
-        warnings.extend(found.warning.map(|why| (why, remedy)));
-        // A broker in a cluster replicates a missing partition again.
-        let absent = if config.member.is_none() { &found.absent[..] } else { &[] };
+        defects.extend(found.warning.map(|why| warning(why, remedy)));
+        let remedy = if config.member.is_none() { MISSING_REMEDY } else { MISSING_REPLICA_REMEDY };
         for (ids, place, remedy) in [
-            (absent, "no log directory", MISSING_REMEDY),
+            (&found.absent, "no log directory", remedy),
             (&found.duplicated, "several log directories", DUPLICATE_REMEDY),
         ] {
             let Some(id) = ids.first() else { continue };
             let topic = found.catalog.topics.iter().find(|topic| topic.id == id.topic_id);
             let (name, count) = (topic.map_or("", |topic| &topic.name), ids.len());
-            let why = format!(
-                "partitions are in {place} and stay offline: {name}-{} ({count} in all)",
-                id.partition
-            );
-            warnings.push((why, remedy));
+            let cause =
+                format!("partitions are in {place}: {name}-{} ({count} in all)", id.partition);
+            defects.push(Defect { cause, remedy, loses_data: true });
         }
     }
     let mut config = config.clone();
     locate_metadata_log(&mut config);
-    let Some(here) = &config.controller else { return Ok(warnings) };
+    let Some(here) = &config.controller else { return Ok(defects) };
     let port = here.listener.advertised.as_ref().map(|at| at.port).filter(|port| *port > 0);
     let port = port.unwrap_or(here.listener.address.port());
     let (name, host) = (here.listener.name.clone(), here.listener.advertised_host());
@@ -75,13 +88,13 @@ pub async fn examine_data(config: &Config) -> Result<Vec<(String, &'static str)>
             "controller.quorum.voters lists this controller's address with the id {id}, so a new \
              cluster cannot bootstrap"
         );
-        warnings.push((why, "list each address with the node.id of its controller"));
+        defects.push(warning(why, "list each address with the node.id of its controller"));
     }
     if let Some(own) = owner.member_of.as_ref().filter(|_| !found.cluster_id.is_empty()) {
         check_same_cluster(own, &found.cluster_id).map_err(|error| error.to_string())?;
     }
     let remedy = "keep the other controllers running, from which a start replicates the metadata \
                   log, and replace this disk";
-    warnings.extend(found.corruption.map(|why| (why, remedy)));
-    Ok(warnings)
+    defects.extend(found.corruption.map(|cause| Defect { cause, remedy, loses_data: true }));
+    Ok(defects)
 }

@@ -34,7 +34,7 @@ mod steering;
 mod throttling;
 
 pub use binding::{cannot_listen, ports_of};
-pub use examination::{examine_data, examine_journals};
+pub use examination::{Defect, examine_data, examine_journals};
 pub use host_limits::HostResources;
 pub use host_plan::HostPlan;
 pub use run::{LocalFuture, Ready, run, serve};

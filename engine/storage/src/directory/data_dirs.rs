@@ -216,7 +216,7 @@ pub struct Examined {
     pub catalog: Catalog,
     /// The warning that the start would log about missing directories.
     pub warning: Option<String>,
-    /// The partitions of the catalog that no directory has, although all directories are usable.
+    /// The partitions of the catalog that no usable directory has.
     pub absent: Vec<TopicPartition>,
     /// The partitions of the catalog that have files in several directories.
     pub duplicated: Vec<TopicPartition>,
@@ -250,9 +250,8 @@ pub async fn examine(paths: &[PathBuf], node_id: BrokerId) -> Result<Examined, S
     let warning = warning_of_missing(&catalog, &Vec::from_iter(ids));
     // A start gives a partition its name back after an interrupted move.
     let present = names.iter().filter_map(|name| TopicPartition::parse(name.split('.').next()?));
-    let (present, is_complete) =
-        (BTreeSet::from_iter(present), warning.is_none() && failed.is_empty());
-    let absent = catalog.ids().filter(|id| is_complete && !present.contains(id)).collect();
+    let present = BTreeSet::from_iter(present);
+    let absent = catalog.ids().filter(|id| !present.contains(id)).collect();
     let is_duplicated = |id: &TopicPartition| {
         let files = |dir: &&Path| fs::list(&dir.join("partitions").join(id.to_string())).ok();
         dirs.iter().filter_map(files).filter(|names| !names.is_empty()).count() > 1

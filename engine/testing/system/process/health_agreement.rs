@@ -93,15 +93,15 @@ fn health_console_doctor_and_metrics_agree_on_the_faults_of_a_broker() {
                 site.restart(|home| settings(home).replace("/bucket", "/unmounted"));
                 site.write(10);
             },
-            ["tiered-storage", "failed", "warning", "warn cluster.health", GAUGES[3]],
+            ["tiered-storage", "failed", "warning", "fail cluster.health", GAUGES[3]],
         ),
         (
             |site| _ = text(&site.process.address, "acl allow User:other read --topic t", ""),
-            ["hidden-topics", "failed", "warning", "warn cluster.partitions", ""],
+            ["hidden-topics", "failed", "warning", "fail cluster.partitions", ""],
         ),
         (
             |site| _ = text(&site.process.address, "acl allow User:other describe --cluster", ""),
-            ["log-directories", "unknown", "warning", "warn cluster.disk", ""],
+            ["log-directories", "unknown", "warning", "fail cluster.disk", ""],
         ),
     ];
     let mut site = TieredBroker::start(settings);
@@ -130,7 +130,7 @@ fn health_console_doctor_and_metrics_agree_on_the_faults_of_a_cluster() {
                 nodes[2].process().signal("CONT").unwrap();
                 nodes[2].stop();
             },
-            ["fenced-brokers", "failed", "warning", "warn cluster.broker", ""],
+            ["fenced-brokers", "failed", "warning", "fail cluster.broker", ""],
         ),
         (
             |_| (),
@@ -138,7 +138,7 @@ fn health_console_doctor_and_metrics_agree_on_the_faults_of_a_cluster() {
                 "under-replicated-partitions",
                 "failed",
                 "warning",
-                "warn cluster.partitions",
+                "fail cluster.partitions",
                 GAUGES[0],
             ],
         ),

@@ -10,7 +10,8 @@ pub(super) enum Status {
     Ok,
     /// The node works, but less safely or more slowly than it could.
     Warn,
-    /// The node does not start, or some requests fail.
+    /// The node does not start, some requests fail, something is lost or down, or a check for that
+    /// is incomplete.
     Fail,
 }
 

@@ -72,10 +72,10 @@ fn unless_too_distant(
 
 impl Probe<'_> {
     pub(super) async fn check(&self, servers: &str) {
-        let Some((address, metadata, took)) = self.bootstrap(servers).await else { return };
+        let Some((responding, metadata, took)) = self.bootstrap(servers).await else { return };
         let brokers = metadata.brokers.iter();
         let brokers = join_all(brokers.map(|one| self.broker(one.node_id, &one.host, one.port)));
-        let (brokers, health) = runtime::both(brokers, self.health(address, took)).await;
+        let (brokers, health) = runtime::both(brokers, self.health(&responding, took)).await;
         let (checks, settings): (Vec<_>, Vec<_>) = brokers.into_iter().unzip();
         let settings: Vec<BrokerSettings> = settings.into_iter().flatten().collect();
         let checks =
@@ -84,10 +84,10 @@ impl Probe<'_> {
     }
 
     /// Runs the checks of `weir cluster health`. A request on a new connection `took` this long.
-    async fn health(&self, address: &str, took: Duration) -> Vec<Check> {
+    async fn health(&self, servers: &str, took: Duration) -> Vec<Check> {
         let limit = time_until(self.finish_by);
         let checks = async {
-            let mut cluster = Cluster::open_first(address, &self.settings).await?;
+            let mut cluster = Cluster::open_first(servers, &self.settings).await?;
             // The rest of the time is for the requests that follow a broker's timeout.
             let limit = time_until(self.finish_by) * 2 / 3;
             unless_too_distant(admin::health_checks(&mut cluster, limit).await?, took, limit)
@@ -116,11 +116,9 @@ impl Probe<'_> {
         within(limit, exchange).await.ok_or_else(|| ErrorKind::TimedOut.with(timed_out()))?
     }
 
-    /// Returns the first bootstrap broker that responds, with its metadata and the time that it took.
-    async fn bootstrap<'s>(
-        &self,
-        servers: &'s str,
-    ) -> Option<(&'s str, MetadataResponse, Duration)> {
+    /// Returns the bootstrap brokers that respond, with the metadata of the first and the time that it
+    /// took.
+    async fn bootstrap(&self, servers: &str) -> Option<(String, MetadataResponse, Duration)> {
         const NAME: &str = "cluster.bootstrap";
         const REMEDY: &str =
             "check the address, the broker's log and --command-config, or raise --timeout";
@@ -133,25 +131,22 @@ impl Probe<'_> {
         };
         let responses = join_all(servers.split(',').map(&fetch)).await;
         let has_response = responses.iter().any(Result::is_ok);
-        let mut first = None;
+        let (mut first, mut responding) = (None, Vec::new());
         for (server, response) in servers.split(',').zip(responses) {
             self.findings.add(match response {
                 Ok((metadata, took)) => {
                     let brokers = count(metadata.brokers.len(), "broker");
                     let id = metadata.cluster_id.clone().unwrap_or_default();
                     let value = format!("{server} lists {brokers} of cluster {id}");
-                    let (_, known, _): &(_, MetadataResponse, _) =
-                        first.get_or_insert((server, metadata, took));
-                    match known.cluster_id.as_deref().unwrap_or_default() == id {
-                        true => Check::ok(NAME, value),
-                        false => Check::fail(NAME, value, "list only brokers of one cluster"),
-                    }
+                    first.get_or_insert((metadata, took));
+                    responding.push(server);
+                    Check::ok(NAME, value)
                 }
                 Err(why) if has_response => Check::warn(NAME, why, REMEDY),
                 Err(why) => Check::fail(NAME, why, REMEDY),
             });
         }
-        first
+        first.map(|(metadata, took)| (responding.join(","), metadata, took))
     }
 
     /// Checks one broker at its advertised address, and returns its settings.

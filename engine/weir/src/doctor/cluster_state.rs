@@ -31,7 +31,7 @@ pub(super) fn unknown(name: &'static str, what: &str, why: &ClientError) -> Chec
     Check::warn(name, format!("{what} could not be checked: {why}"), remedy)
 }
 
-/// The report line for a check of `weir cluster health`. It fails only if requests of clients do.
+/// The report line for a check of `weir cluster health`. It fails exactly if that command does.
 pub(super) fn of_health(check: &HealthCheck) -> Check {
     let name = match check.name {
         "controller" | "lagging-voters" => "cluster.quorum",
@@ -41,6 +41,7 @@ pub(super) fn of_health(check: &HealthCheck) -> Check {
         | "under-replicated-partitions"
         | "hidden-topics" => "cluster.partitions",
         "log-directories" | "low-disk-space" => "cluster.disk",
+        "cluster-ids" => "cluster.bootstrap",
         _ => "cluster.health",
     };
     let value = format!("{}: {}", check.name, check.finding);
@@ -48,10 +49,12 @@ pub(super) fn of_health(check: &HealthCheck) -> Check {
     match check.outcome {
         Outcome::Ok | Outcome::Skipped => Check::ok(name, value),
         Outcome::Unknown => {
-            Check::warn(name, format!("{} is unknown: {}", check.name, check.finding), remedy)
+            Check::fail(name, format!("{} is unknown: {}", check.name, check.finding), remedy)
         }
-        Outcome::Warning | Outcome::Blocked | Outcome::Degraded => Check::warn(name, value, remedy),
-        Outcome::Critical => Check::fail(name, value, remedy),
+        Outcome::Warning => Check::warn(name, value, remedy),
+        Outcome::Blocked | Outcome::Degraded | Outcome::Critical => {
+            Check::fail(name, value, remedy)
+        }
     }
 }
 

@@ -38,11 +38,10 @@ pub(super) async fn check(config: &Config, findings: &Findings) {
             result = examine_data(config).await;
         }
         match result.map_err(|why| failure(&why)) {
-            Ok(warnings) => {
-                checks.extend(
-                    warnings.into_iter().map(|(why, remedy)| Check::warn(NAME, why, remedy)),
-                );
-            }
+            Ok(defects) => checks.extend(defects.into_iter().map(|one| match one.loses_data {
+                true => Check::fail(NAME, one.cause, one.remedy),
+                false => Check::warn(NAME, one.cause, one.remedy),
+            })),
             Err(refusal) => {
                 checks.retain(|one| one.status != Status::Ok && one.value != refusal.value);
                 checks.insert(0, refusal);
@@ -66,7 +65,7 @@ pub(super) async fn check_journals(config: &Config, findings: &Findings) {
                           repair` only for those without another replica";
             let failure = failure(&why);
             findings.add(match config.member {
-                Some(_) => Check::warn(NAME, failure.value, remedy),
+                Some(_) => Check::fail(NAME, failure.value, remedy),
                 None => failure,
             });
         }

@@ -178,7 +178,7 @@ fn check_node(report: &mut Report, args: &ArgMatches, wants_metrics: bool, deadl
         add_results(report, job, deadlines.checks);
     }
     // This check follows the others, because it may use up the limits that they need.
-    let on_timeout = Check::warn("threads", "starting the threads timed out", "raise --timeout");
+    let on_timeout = Check::fail("threads", "starting the threads timed out", "raise --timeout");
     let own = Arc::clone(&config);
     let job = Job::start(on_timeout, move |results| {
         machine::threads(&own).into_iter().for_each(|one| Findings(results.clone()).add(one));
@@ -186,7 +186,7 @@ fn check_node(report: &mut Report, args: &ArgMatches, wants_metrics: bool, deadl
     add_results(report, job, deadlines.checks);
     // Reading the journals any earlier would slow the measured syncs down.
     let on_timeout =
-        Check::warn(contents::NAME, "reading the journals timed out", "raise --timeout");
+        Check::fail(contents::NAME, "reading the journals timed out", "raise --timeout");
     let checks = async move |found: &Findings| contents::check_journals(&config, found).await;
     add_results(report, Job::of_checks(on_timeout, checks), deadlines.checks);
 }
@@ -228,10 +228,9 @@ fn node_jobs(config: &Arc<Config>, wants_metrics: bool, deadline: Nanos) -> Vec<
         start(timed_out("memory", "sizing the broker", MOUNTS), machine::check),
     ];
     for dir in directories::all(config) {
-        // Examining every file of a large directory can take longer on a healthy disk.
         let what = format!("{}: examining the files timed out", dir.display());
         let (on_timeout, own) =
-            (Check::warn("dir.owner", what, "raise --timeout"), (Arc::clone(config), dir.clone()));
+            (Check::fail("dir.owner", what, "raise --timeout"), (Arc::clone(config), dir.clone()));
         let check = async move |found: &Findings| found.add(directories::owner(&own.0, &own.1));
         jobs.push(Job::of_checks(on_timeout, check));
         let on_timeout = timed_out("disk.sync", &format!("{}: the disk", dir.display()), MOUNTS);
@@ -250,7 +249,7 @@ fn node_jobs(config: &Arc<Config>, wants_metrics: bool, deadline: Nanos) -> Vec<
         jobs.push(Job::of_checks(on_timeout, check));
     }
     jobs.push(start(timed_out("port", "checking the ports", MOUNTS), network::check_ports));
-    let on_timeout = Check::warn("listener", "resolving the hosts timed out", RESOLVER);
+    let on_timeout = Check::fail("listener", "resolving the hosts timed out", RESOLVER);
     jobs.push(start(on_timeout, network::check_reachable));
     for name in network::host_names(config) {
         let what = format!("{} {}, whose lookup", name.purpose, name.host);
