@@ -106,7 +106,7 @@ impl Checker<'_> {
     fn check_descriptions(&self) {
         let Source { archive, metadata, .. } = self.source;
         for key in &metadata.corrupt {
-            self.add(Severity::Warning, key, "the topic's description is corrupt");
+            self.add(Severity::Fault, key, "the topic's description is corrupt");
         }
         for (id, name) in metadata.attached.iter().filter(|_| metadata.header.is_some()) {
             let problem = format!(
