@@ -139,7 +139,7 @@ add_client_properties() {
 }
 
 # Sets REPLY to the last value of a client property that the script itself applies. The line is
-# blanked, so that weir does not warn of it and the other lines keep their numbers.
+# blanked, so that weir does not apply it again and the other lines keep their numbers.
 take_property() {
   local line kept='' found=1 pattern="^[[:space:]]*${1//./\\.}[[:space:]]*[=:][[:space:]]*(.*)$"
   while IFS= read -r line; do
@@ -185,7 +185,14 @@ try_weir() {
   done
 }
 
-show_errors() { [[ -z $errors ]] || printf '%s\n' "$errors" >&2; }
+# Sets `force` to weir's equivalent of the --force flag of Kafka's tools.
+read_force() {
+  force=()
+  has force && force=(--yes)
+  return 0
+}
+
+show_errors() { [[ -z $errors ]] || printf '%s\n' "${errors//add --yes/add --force}" >&2; }
 
 # Like try_weir, but a failure ends the script.
 must_weir() {

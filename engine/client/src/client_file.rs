@@ -32,7 +32,15 @@ const JAVA: &str = "config.providers security.protocol sasl.mechanism sasl.jaas.
 const REFUSED: &str = "ssl.engine.factory.class security.providers ssl.providers \
     ssl.engine.location ssl.curves.list ssl.sigalgs.list";
 
-fn lists(list: &str, name: &str) -> bool {
+/// The client properties whose names have no dot.
+pub(crate) const SINGLE_WORDS: &str = "acks retries debug partitioner";
+
+/// The names of the properties that select and secure connections.
+pub fn connection_properties() -> impl Iterator<Item = &'static str> {
+    JAVA.split(' ').chain(LIBRDKAFKA.split(' ')).chain(BOOTSTRAP_SETTINGS)
+}
+
+pub(crate) fn lists(list: &str, name: &str) -> bool {
     list.split(' ').any(|listed| listed == name)
 }
 
@@ -89,7 +97,7 @@ pub(crate) fn unused(entries: &[Entry]) -> Vec<String> {
             || (name.starts_with("sasl.") && is_kafka_handler)
     };
     let label = |Entry { name, value, line }: &Entry| match !value.is_empty()
-        && (is_setting_name(name) || lists("acks retries debug", name))
+        && (is_setting_name(name) || lists(SINGLE_WORDS, name))
     {
         true => name.clone(),
         false => format!("line {line}"),

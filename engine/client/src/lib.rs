@@ -34,7 +34,7 @@ mod token_cache;
 mod tokens;
 mod writer;
 
-pub use client_file::{is_security_setting, parse_client_file};
+pub use client_file::{connection_properties, is_security_setting, parse_client_file};
 pub use cluster::{
     Cluster, Node, TopicView, committed_offsets, create, delete, describe, end_offsets,
     find_coordinator, open_any, start_offsets,

@@ -3,7 +3,9 @@
 //! Several names can configure one thing, such as the truststore. An override therefore also
 //! removes the entries that would win over it under another name.
 
-use crate::client_file::{BOOTSTRAP_SETTINGS, Properties, SYNONYMS, normalize, unused};
+use crate::client_file::{
+    BOOTSTRAP_SETTINGS, Properties, SINGLE_WORDS, SYNONYMS, lists, normalize, unused,
+};
 use crate::sasl_config::JAAS_CONFIG;
 use properties::{Entry, is_setting_name, trim};
 
@@ -92,20 +94,30 @@ impl Overrides {
         normalize(all, &names)
     }
 
-    /// One warning for each override that has no effect with these resulting settings.
-    pub(crate) fn warnings(&self, settings: &Properties) -> Vec<String> {
+    /// Whether one of them has this name.
+    #[must_use]
+    pub fn contains(&self, name: &str) -> bool {
+        self.0.iter().any(|(own, _)| own == name)
+    }
+
+    /// The name of each override that does not affect the connections with these resulting
+    /// settings, and a message that says why. An empty value only removes a property.
+    pub(crate) fn ineffective(&self, settings: &Properties) -> Vec<(String, String)> {
         let protocol = settings.get(PROTOCOL).and_then(|name| bits_of(name)).unwrap_or(0);
         // An identity provider is reached with the TLS settings, whatever the protocol is.
         let has_tls = protocol & TLS != 0 || settings.contains_key(crate::tokens::TOKEN_URL);
-        let warning = |((name, value), number): (&(String, String), usize)| {
+        let explain = |((name, value), number): (&(String, String), usize)| {
             let standard = standard(name).0;
             let entry = Entry { name: standard.to_owned(), value: value.clone(), line: 0 };
             let is_tls = ["ssl.", "enable.ssl.", "tls.i"].iter().any(|p| standard.starts_with(p));
             let is_known = BOOTSTRAP_SETTINGS.contains(&standard)
                 || ["tls.enabled", "tls.insecure_skip_verify"].contains(&standard)
                 || unused(&[entry]).is_empty();
-            let why = if !is_known {
-                "only bootstrap.servers and the TLS and SASL settings apply; see --help for flags"
+            let is_named = is_setting_name(name) || lists(SINGLE_WORDS, standard);
+            let why = if is_named && value.is_empty() {
+                return None;
+            } else if !is_known {
+                "this command does not use it; remove it, and see --help for flags"
             } else if is_tls && !has_tls {
                 "it needs security.protocol=SSL or SASL_SSL"
             } else if standard.starts_with("sasl.") && protocol & SASL == 0 {
@@ -114,12 +126,10 @@ impl Overrides {
                 return None;
             };
             // Another name may be a misplaced secret.
-            Some(match is_setting_name(name) || ["acks", "retries", "debug"].contains(&standard) {
-                true => format!("ignoring {name}; {why}"),
-                false => format!("ignoring property {number}; {why}"),
-            })
+            let label = if is_named { name.clone() } else { format!("property {number}") };
+            Some((name.clone(), format!("{label} would have no effect: {why}")))
         };
-        self.0.iter().zip(1..).filter_map(warning).collect()
+        self.0.iter().zip(1..).filter_map(explain).collect()
     }
 }
 
@@ -174,20 +184,20 @@ mod tests {
         let arguments: Vec<String> = arguments.split(' ').map(str::to_owned).collect();
         let overrides = Overrides::parse(&arguments).unwrap();
         let (settings, _) = overrides.apply(parse_client_file(file.as_bytes()).unwrap()).unwrap();
-        let warnings = overrides.warnings(&settings);
-        (settings, warnings)
+        let messages = overrides.ineffective(&settings).into_iter().map(|(_, why)| why).collect();
+        (settings, messages)
     }
 
     #[test]
     fn an_override_wins_over_every_other_name_of_its_property() {
         let file = "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nssl.truststore.location=a\n\
                     sasl.jaas.config=M required username=u password=old;";
-        let (settings, warnings) =
+        let (settings, messages) =
             applied(file, "sasl.mechanisms=SCRAM-SHA-512 ssl.ca.location=b sasl.password=new");
         let login = Login::read(&settings[JAAS_CONFIG]).unwrap();
         assert_eq!([&login.options["username"], &login.options["password"]], ["u", "new"]);
         assert_eq!(settings["sasl.mechanism"], "SCRAM-SHA-512");
-        assert!(!settings.contains_key("ssl.truststore.location") && warnings.is_empty());
+        assert!(!settings.contains_key("ssl.truststore.location") && messages.is_empty());
     }
 
     #[test]
@@ -198,16 +208,16 @@ mod tests {
             ("", "tls.ca=a tls.insecure_skip_verify=true brokers=b", "SSL"),
             ("security.protocol=SASL_SSL", "tls.enabled=false", "SASL_PLAINTEXT"),
         ] {
-            let (settings, warnings) = applied(file, arguments);
-            assert_eq!((&*settings[PROTOCOL], warnings), (protocol, vec![]), "{arguments}");
+            let (settings, messages) = applied(file, arguments);
+            assert_eq!((&*settings[PROTOCOL], messages), (protocol, vec![]), "{arguments}");
         }
     }
 
     #[test]
-    fn an_override_without_effect_has_a_warning_without_its_value() {
+    fn an_override_without_effect_has_a_message_without_its_value() {
         let arguments = "sasl.username=u sasl.password=hunter2 ssl.ca.location=a a.b=c Hunter2==";
-        let (_, warnings) = applied("", arguments);
-        assert_eq!(warnings.len(), 5, "{warnings:?}");
-        assert!(!warnings.concat().contains("unter2"), "{warnings:?}");
+        let (_, messages) = applied("", arguments);
+        assert_eq!(messages.len(), 5, "{messages:?}");
+        assert!(!messages.concat().contains("unter2"), "{messages:?}");
     }
 }

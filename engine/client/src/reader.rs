@@ -167,8 +167,20 @@ impl TopicReader {
         partitions: &[i32],
         spec: OffsetSpec,
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
+        self.offsets_with(partitions, spec, self.options.read_committed).await
+    }
+
+    /// As `offsets`, with another isolation level than that of the fetches.
+    ///
+    /// # Errors
+    /// As `offsets`.
+    pub async fn offsets_with(
+        &mut self,
+        partitions: &[i32],
+        spec: OffsetSpec,
+        read_committed: bool,
+    ) -> Result<BTreeMap<i32, i64>, ClientError> {
         partitions.iter().try_for_each(|partition| self.routes.check(*partition))?;
-        let read_committed = self.options.read_committed;
         let time = match spec {
             OffsetSpec::Earliest => {
                 return self.list_offsets(partitions, EARLIEST, read_committed).await;
@@ -193,8 +205,7 @@ impl TopicReader {
         &mut self,
         partitions: &[i32],
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
-        partitions.iter().try_for_each(|partition| self.routes.check(*partition))?;
-        self.list_offsets(partitions, LATEST, false).await
+        self.offsets_with(partitions, OffsetSpec::Latest, false).await
     }
 
     async fn list_offsets(

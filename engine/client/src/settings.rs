@@ -1,7 +1,7 @@
 //! The client's settings, including TLS and SASL, read from Kafka's client properties
 //! (`--command-config`).
 
-use crate::client_file::{BOOTSTRAP_SETTINGS, read_client_file, unused};
+use crate::client_file::{BOOTSTRAP_SETTINGS, is_security_setting, read_client_file, unused};
 use crate::credential_reload::CredentialReloader;
 use crate::identity_provider::with_jvm_truststore;
 use crate::msk_iam::names_handler;
@@ -63,10 +63,22 @@ pub struct CommandConfig {
     pub security: Arc<Security>,
     /// The names of the file's properties that this client ignores.
     pub unused: Vec<String>,
-    /// One warning for each override that has no effect.
-    pub override_warnings: Vec<String>,
+    /// The name of each override that does not affect the connections, and a message that says why.
+    pub ineffective_overrides: Vec<(String, String)>,
     /// The file's `bootstrap.servers`, or librdkafka's `metadata.broker.list`.
     pub bootstrap_servers: Option<String>,
+    others: OtherProperties,
+}
+
+/// The properties that do not concern connections.
+#[derive(Clone)]
+struct OtherProperties(BTreeMap<String, String>);
+
+impl std::fmt::Debug for OtherProperties {
+    /// Omits secrets.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} properties", self.0.len())
+    }
 }
 
 impl FromStr for CommandConfig {
@@ -108,7 +120,7 @@ impl CommandConfig {
         let named = |why: String| format!("{path}{also}: {why}");
         let mut unused = unused(&entries);
         let (mut settings, provided) = overrides.apply(entries).map_err(named)?;
-        let override_warnings = overrides.warnings(&settings);
+        let ineffective_overrides = overrides.ineffective(&settings);
         let mut security =
             Security::of(&settings).map_err(|why| named(properties::hide(&why, &provided)))?;
         if security.sasl().is_some_and(|sasl| matches!(sasl.source, CredentialSource::MskIam(_))) {
@@ -122,13 +134,21 @@ impl CommandConfig {
         let bootstrap_servers = BOOTSTRAP_SETTINGS
             .into_iter()
             .find_map(|name| settings.remove(name).filter(|servers| !servers.is_empty()));
+        settings.retain(|name, value| !is_security_setting(name) && !value.is_empty());
         Ok(Self {
             path: path.into(),
             security: Arc::new(security),
             unused,
-            override_warnings,
+            ineffective_overrides,
             bootstrap_servers,
+            others: OtherProperties(settings),
         })
+    }
+
+    /// The value of a property that does not concern connections, unless it is empty.
+    #[must_use]
+    pub fn property(&self, name: &str) -> Option<&str> {
+        self.others.0.get(name).map(String::as_str)
     }
 }
 

@@ -196,7 +196,7 @@ async fn restore(config: &Config, args: &ArgMatches) -> Result<u8, String> {
 fn read_config(args: &ArgMatches) -> Result<Config, String> {
     let config = Config::read(&serve::sources_of(args)?)?;
     if let Some(unread) = serve::unread_environment(args) {
-        admin::view::warn(&unread);
+        admin::view::remark(&unread);
     }
     match config.remote.store {
         Some(_) => Ok(config),

@@ -45,7 +45,8 @@ fn balance_shows_and_moves_the_large_replica_and_keeps_foreign_throttles() {
     let throttle = "leader.replication.throttled";
     text(at, &format!("config set topic big {throttle}.replicas=0:1,1:1"), "");
     text(at, &format!("config set broker 1 {throttle}.rate=7000000"), "");
-    text(at, "cluster balance --execute --throttle 5MB", "");
+    assert!(failure(at, "cluster balance --execute --throttle 5MB", "").contains("may exceed"));
+    text(at, "cluster balance --execute --throttle 10MB", "");
     assert_eq!(replicas(at, "big").iter().filter(|ids| **ids == json!([1])).count(), 1);
     eventually("only the operator's throttles are left", || {
         let resources = ["topic big", "broker 1", "broker 2", "broker 3"];
@@ -67,14 +68,17 @@ fn internal_topics_lose_replicas_only_on_request_and_a_watcher_drains_a_cordoned
     };
     text(at, "cluster balance --replication-factor 2 --execute", "");
     assert_eq!((factors("t"), factors("__consumer_offsets")), (vec![2], vec![3; 3]));
-    // Two brokers cannot hold three replicas, so this plan lowers the internal topics as well.
-    let drain =
-        Running::start(at, "cluster balance --replication-factor 2 --without 3").finish(b"");
-    let warning = String::from_utf8_lossy(&drain.stderr);
-    assert!(drain.status.success() && warning.contains("--lower-internal"), "{warning}");
+    // Two brokers cannot hold three replicas, so this plan would lower the internal topics as well.
+    let drain = "cluster balance --replication-factor 2 --without 3 --execute";
+    assert!(failure(at, drain, "").contains("add --lower-internal"));
+    assert_eq!(factors("__consumer_offsets"), [3; 3]);
     text(at, "cluster balance --replication-factor 2 --lower-internal --execute", "");
     assert_eq!(factors("__consumer_offsets"), [2; 3]);
     let _watcher = Running::start(at, "cluster balance --watch --interval 1s");
+    eventually("the watcher has joined its group", || {
+        rows(at, "group list").iter().any(|group| group["state"] == "Stable")
+    });
+    assert!(failure(at, drain, "").contains("would fill broker 3 again"));
     text(at, "config set broker 3 cordoned.log.dirs=*", "");
     eventually("broker 3 is drained", || rows(at, "cluster brokers")[2]["replicas"] == 0);
 }

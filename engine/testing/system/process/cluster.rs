@@ -677,7 +677,7 @@ fn shadow_replica_has_all_records_and_never_joins_isr() {
         retry_admin(&cluster, &["reassign", "execute", plan.to_str().unwrap()]);
     }
     eventually("broker 2 may restart", || {
-        may_restart(&cluster, &["2", "--format", "json"]).1.trim() == "[]"
+        may_restart(&cluster, &["2", "--allow-downtime", "--format", "json"]).1.trim() == "[]"
     });
     retry_admin(&cluster, &["balance"]);
     let (is_done, message) = run_admin(&cluster, &["balance", "--without", "3", "--execute"]);

@@ -71,7 +71,7 @@ fn records_survive_a_failover_and_health_names_each_fault() {
     });
     let listing = Running::start(survivor, "cluster partitions --format json").finish(b"");
     assert!(String::from_utf8_lossy(&listing.stderr).contains("may be stale"), "{listing:?}");
-    assert!(listing.status.success());
+    assert_eq!(listing.status.code(), Some(1));
     assert_eq!(serde_json::from_slice::<Value>(&listing.stdout).unwrap()[0]["topic"], "t");
     let output = |command: &str| {
         String::from_utf8(Running::start(survivor, command).finish(b"").stdout).unwrap()

@@ -33,7 +33,10 @@ fn flags_environment_profiles_and_command_config_select_the_cluster_by_precedenc
     run(&format!("topic create in-a -b PLAINTEXT://{}", a.address));
     let file = format!("bootstrap.servers={}\nlinger.ms=5\n", b.address);
     std::fs::write(home.path().join("b.properties"), file).unwrap();
-    assert!(run("topic create in-b --command-config b.properties").contains("ignoring linger.ms;"));
+    assert!(
+        run("topic create in-b --command-config b.properties")
+            .contains("does not need linger.ms\n")
+    );
     run(&format!("profile set a -b {}", a.address));
     run("profile set b --command-config b.properties");
     assert!(run("profile list").contains(&a.address));
@@ -51,7 +54,9 @@ fn flags_environment_profiles_and_command_config_select_the_cluster_by_precedenc
 
     let of_b = format!("-X bootstrap.servers={}", b.address);
     assert!(lists(&format!("topic list {of_b} --profile a"), &[exported]).contains("in-b"));
-    assert!(lists(&format!("topic list {of_b} -b {}", a.address), &[]).contains("because -b"));
+    let both = format!("topic list {of_b} -b {}", a.address);
+    assert!(exits(1, &mut weir(&home, &both)).contains("different brokers"));
+    assert!(exits(1, weir(&home, "profile use b").envs([exported])).contains("add --yes"));
     assert!(!run("profile list").contains("CURRENT"));
     run("profile use b");
     assert!(lists("topic list", &[]).contains("in-b") && run("profile list").contains("true"));
@@ -85,7 +90,7 @@ fn client_properties_override_the_file_and_no_output_has_their_secrets() {
         (0, "list --command-config partial -X sasl.password=hunter2", "TOPIC"),
         (0, "list --command-config wrong -X sasl.password=hunter2", "TOPIC"),
         (0, &format!("list {of_rpk}"), "TOPIC"),
-        (0, &format!("list {of_rpk} -X ssl.key.password=hunter2"), "ignoring ssl.key.password"),
+        (1, &format!("list {of_rpk} -X ssl.key.password=hunter2"), "ssl.key.password would"),
         (2, "list --command-config partial", "set both"),
         (1, "list -X brokers=", "bootstrap.servers is empty"),
         (1, "list -X hunter2", "property 1 is not NAME=VALUE"),
@@ -98,7 +103,6 @@ fn client_properties_override_the_file_and_no_output_has_their_secrets() {
             printed.contains(expected) && !printed.contains("hunter2"),
             "{arguments}: {printed}"
         );
-        assert_eq!(printed.contains("warning"), expected.starts_with("ignoring"), "{printed}");
     }
 }
 
@@ -170,29 +174,22 @@ fn config_set_cluster_changes_the_default_settings_of_all_brokers() {
     assert_eq!(run(0, "set cluster log.retention.ms=1d max.connections=77"), changed);
     assert!(run(0, "describe cluster").contains("86400000"));
     exits(0, &mut weir(&home, &format!("topic create t -c retention.ms=1d -b {}", broker.address)));
-    for (arguments, outcome, warning) in [
-        ("unset cluster log.retension.ms", "not changed", "did you mean log.retention.ms?"),
+    for (arguments, outcome, remark) in [
         ("unset broker 1 log.retention.ms", "not changed", "has no override"),
-        ("unset topic t retension.ms", "not changed", "did you mean retention.ms?"),
         ("unset topic t retention.ms segment.ms", "changed", "segment.ms has no override"),
         ("unset group g share.auto.offset.reset", "not changed", "has no override"),
         ("set cluster num.io.threads=5", "changed", "num.io.threads has no effect"),
-        (
-            "set broker 1 listener.name.plaintxt.max.connections=9",
-            "changed",
-            "no listener plaintxt",
-        ),
-        ("set cluster listener.name.x.max.connection.creation.rate=9", "changed", "no listener x"),
-        ("set group bill* consumer.session.timeout.ms=50000", "changed", "is not a wildcard"),
     ] {
         let printed = run(0, arguments);
         assert!(printed.contains(&format!(": {outcome}\n")), "{arguments}: {printed}");
-        assert!(printed.contains(warning) && printed.lines().count() == 2, "{printed}");
+        assert!(printed.contains(remark) && printed.lines().count() == 2, "{printed}");
     }
     assert_eq!(run(0, "set cluster listener.name.plaintext.max.connections=99"), changed);
     assert_eq!(run(0, "unset cluster log.retention.ms num.io.threads"), changed);
     let described = run(0, "describe broker 1");
     assert!(described.contains(" 77 ") && !described.contains("86400000"), "{described}");
+    run(0, "set broker 1 log.retention.ms=1h");
+    assert!(run(0, "set cluster log.retention.ms=2h").contains("overrides log.retention.ms"));
     assert!(run(1, "set cluster 1 max.connections=5").contains("NAME=VALUE"));
     assert!(run(1, "describe cluster 1").contains("takes no name"));
     for incomplete in ["describe topic", "set topic orders", "unset broker 1", "set cluster"] {
@@ -201,22 +198,16 @@ fn config_set_cluster_changes_the_default_settings_of_all_brokers() {
 }
 
 #[test]
-fn changes_that_lock_out_or_miss_their_target_warn() {
+fn dry_run_warns_of_the_limits_that_lock_brokers_out() {
     let (home, broker) = (home(), start_broker(&[]));
     let (limit, listed) = ("max.connections.per.ip", "max.connections.per.ip.overrides");
     for (arguments, warning) in [
         (&*format!("config set cluster {limit}=0 {listed}=192.0.2.1:5 --dry-run"), "brokers 1 "),
         (&format!("config set broker 1 {listed}=127.0.0.1:0 --dry-run"), "brokers 1 "),
         (&format!("config set cluster {limit}=50 {listed}=192.0.2.1:0"), ""),
-        (&format!("config set cluster {limit}=0 {listed}=127.0.0.1:50"), "every address"),
+        (&format!("config set cluster {limit}=0 {listed}=127.0.0.1:50 --yes"), "every address"),
         (&format!("config set broker 1 {listed}=192.0.2.1:5 --dry-run"), "brokers 1 "),
         (&format!("config unset cluster {limit} {listed}"), ""),
-        ("config set broker 1 log.retention.ms=1h", ""),
-        ("config set cluster log.retention.ms=2h", "overrides log.retention.ms"),
-        ("quota set --user * producer_byte_rate=1000", "is not a wildcard"),
-        ("quota set --user a --client-id app-* producer_byte_rate=1000", "is not a wildcard"),
-        ("quota set --user CN=*.example.com producer_byte_rate=1000", ""),
-        ("quota set --user a --client-id app producer_byte_rate=1000", ""),
     ] {
         let printed = exits(0, &mut weir(&home, &format!("{arguments} -b {}", broker.address)));
         let is_silent = !printed.contains("warning");

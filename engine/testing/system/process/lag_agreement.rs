@@ -137,7 +137,7 @@ fn console_shows_no_group_as_up_to_date_while_the_acls_hide_a_topic() {
     expect(json!([0, "unknown", true]), || shown(&console));
 
     // No group consumes an internal topic, so hiding one changes no verdict.
-    text(at, "acl remove --principal User:other --topic payroll", "");
+    text(at, "acl remove --principal User:other --topic payroll --yes", "");
     text(at, "acl allow User:other read --topic __consumer_offsets", "");
     text(at, "group reset-offsets g --topic payroll --to-latest --execute", "");
     let console = Console::start(at);

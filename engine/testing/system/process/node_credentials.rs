@@ -1,5 +1,5 @@
 //! Changes of users, ACLs and certificates that separate the nodes of a cluster, and the ACL
-//! commands' warnings.
+//! commands' refusals.
 
 use crate::common::{Client, WEIR, small_broker, start_broker, temporary};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
@@ -121,7 +121,7 @@ fn separate_roles_with_mutual_tls_keep_working_keystores_and_detect_a_shared_add
 
 #[test]
 #[ignore = "slow: cargo xtask check"]
-fn change_that_separates_the_nodes_warns_and_fails_health_and_restart_check() {
+fn change_that_separates_the_nodes_is_refused_and_if_forced_fails_every_verdict() {
     let home = temporary();
     let dir = home.path().display();
     write_files(home.path());
@@ -156,14 +156,14 @@ fn change_that_separates_the_nodes_warns_and_fails_health_and_restart_check() {
     quietly(allow);
     until_connections_are("ok");
     let truststore = "listener.name.plaintext.ssl.truststore.location";
-    for (change, warning, undo) in [
+    for (change, risk, undo) in [
         ("user set replica --password-file DIR/new", "second user", set_old),
         ("user delete replica", "second user", set_old),
         ("acl remove --principal User:replica", "super.users", allow),
         (
             "acl deny User:* cluster-action --cluster",
             "super.users",
-            "acl remove --cluster --permission deny",
+            "acl remove --cluster --permission deny --yes",
         ),
         (
             &format!("config set broker 1 {truststore}=DIR/other-ca.pem"),
@@ -172,9 +172,14 @@ fn change_that_separates_the_nodes_warns_and_fails_health_and_restart_check() {
         ),
     ] {
         let (is_done, _, errors) = run(change);
-        assert!(is_done && errors.contains(warning), "{change}: {errors}");
+        assert!(!is_done && errors.contains(risk), "{change}: {errors}");
+        until_connections_are("ok");
+        assert!(run(&format!("{change} --yes")).0, "{change}");
         until_connections_are("failed");
-        assert!(!run("cluster health").0, "{change}");
+        if change.starts_with("user delete") {
+            let flags = format!("--command-config {dir}/admin");
+            crate::broken_setups::assert_verdicts_agree(&servers, &flags, "node-connections");
+        }
         let (may_restart, reasons, _) = run("cluster restart-check 3");
         assert!(!may_restart && reasons.contains("a new connection fails"), "{change}: {reasons}");
         assert!(run(undo).0, "{undo}");
@@ -217,7 +222,7 @@ fn broker_that_does_not_respond_is_named_as_unchecked_and_its_settings_can_be_un
     let run = |words: &str| {
         let words = words.replace("DIR", &dir.to_string());
         let (is_done, _, errors) =
-            weir(&format!("{words} -b {servers} --command-config {dir}/admin"));
+            weir(&format!("{words} --yes -b {servers} --command-config {dir}/admin"));
         assert!(is_done, "{words}: {errors}");
         errors
     };
@@ -231,12 +236,14 @@ fn broker_that_does_not_respond_is_named_as_unchecked_and_its_settings_can_be_un
     });
     for (change, is_unchecked) in [
         ("user set alice --password-file DIR/old", false),
-        ("user set alice --password-file DIR/new", true),
-        ("user delete alice", true),
+        ("user set alice --password-file DIR/new", false),
         ("acl allow User:alice describe ClusterAction --cluster", false),
+        ("user set alice --password-file DIR/old", true),
+        ("user delete alice", true),
         ("acl remove --principal User:alice --operation describe", false),
-        ("acl remove --principal User:alice", true),
         ("acl deny User:alice all --cluster", true),
+        ("acl remove --principal User:alice", true),
+        ("acl deny User:alice all --cluster", false),
     ] {
         let errors = run(change);
         assert_eq!(
@@ -271,8 +278,9 @@ fn acl_commands_select_what_was_meant_and_report_changes_without_effect() {
     ]);
     let app = "remove --principal User:app";
     let mut count = 0;
-    // Each row has the command, whether it succeeds, its warning and the change in the number of ACLs.
-    for (words, is_done, warning, added) in [
+    // Each row has the command, whether it succeeds with --yes, its message and the change in the
+    // number of ACLs.
+    for (words, is_done, message, added) in [
         ("allow User:app read --topic *", true, "", 1),
         ("allow User:app Read Write --topic pay --group g", true, "", 4),
         ("allow User:app DescribeConfigs --topic logs. --prefix", true, "", 1),
@@ -301,10 +309,10 @@ fn acl_commands_select_what_was_meant_and_report_changes_without_effect() {
         ),
         (&format!("{app} --group g --operation write,alter"), true, "operation alter", -1),
         (&format!("{app} --topic pay"), true, "widens access", -1),
-        ("remove --principal User:other", true, "also removes the DENY", -2),
+        ("remove --principal User:other", true, "also matches the DENY", -2),
     ] {
-        let (is_success, _, errors) = weir(&format!("acl {words} -b {}", broker.address));
-        let is_as_expected = errors.contains(warning) && errors.is_empty() == warning.is_empty();
+        let (is_success, _, errors) = weir(&format!("acl {words} --yes -b {}", broker.address));
+        let is_as_expected = errors.contains(message) && errors.is_empty() == message.is_empty();
         assert!(is_success == is_done && is_as_expected, "{words}: {errors}");
         count += added;
         let (_, table, _) = weir(&format!("acl list -b {}", broker.address));

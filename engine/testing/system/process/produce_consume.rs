@@ -1,15 +1,10 @@
 //! `weir produce`, `weir consume` and `weir group lag` against a real broker.
 
-use crate::common::{BrokerExt, WEIR, body, start_broker};
-use model::{BatchBuilder, Compression, Producer, ProducerId, TopicRef};
+use crate::common::{WEIR, start_broker};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Output, Stdio};
 use testkit::{Command, Process, eventually};
-use wire::messages::{
-    EndTxnRequest, EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse,
-};
-use wire::{ApiKey, produce};
 
 const NO_REBALANCE_DELAY: [&str; 2] = ["--group.initial.rebalance.delay.ms", "0"];
 
@@ -52,7 +47,7 @@ pub(crate) fn failure(address: &str, arguments: &str, input: &str) -> String {
 }
 
 /// The standard error of a command that must succeed.
-pub(crate) fn warnings(address: &str, arguments: &str, input: &str) -> String {
+pub(crate) fn remarks(address: &str, arguments: &str, input: &str) -> String {
     let output = Running::start(address, arguments).finish(input.as_bytes());
     assert!(output.status.success(), "{arguments}: {output:?}");
     String::from_utf8(output.stderr).unwrap()
@@ -93,7 +88,11 @@ fn consume_and_produce_in_json_copy_a_topic_exactly_and_piped_output_is_unescape
     let broker = start_broker(&[]);
     let at = &broker.address;
     for topic in ["a", "b"] {
-        text(at, &format!("topic create {topic} -p 3 -c max.message.bytes=2MiB"), "");
+        text(
+            at,
+            &format!("topic create {topic} -p 3 -c max.message.bytes=2MiB -c retention.ms=-1"),
+            "",
+        );
     }
     let binary: Vec<u8> = (0..=255).cycle().take(1 << 20).collect();
     bytes(at, "produce a --whole -p 2", &binary);
@@ -117,53 +116,6 @@ fn consume_and_produce_in_json_copy_a_topic_exactly_and_piped_output_is_unescape
     let (original, lines) = dump("a");
     text(at, "produce b --format json", &original);
     assert!(lines.len() == 4 && dump("b").1 == lines);
-}
-
-#[test]
-fn produce_warns_of_each_topic_setting_that_affects_restored_records() {
-    let broker = start_broker(&[]);
-    let at = &broker.address;
-    let record = json!({"key": "k", "value": "v".repeat(100), "timestamp": 1000, "partition": 0});
-    let (old, new) =
-        (format!("{record}\n{record}\n"), "{\"key\":\"k\",\"value\":\"v\"}\n".repeat(2));
-    for (topic, (settings, named)) in (0..).zip([
-        ("-c retention.ms=-1", ""),
-        ("", "retention.ms=604800000"),
-        ("-c retention.ms=-1 -c retention.bytes=150", "retention.bytes=150"),
-        ("-c message.timestamp.type=LogAppendTime", "replaces the timestamps"),
-        ("-c cleanup.policy=compact", "cleanup.policy=compact"),
-        ("-c retention.ms=-1 -c message.timestamp.before.max.ms=1h", "before.max.ms=3600000"),
-    ]) {
-        text(at, &format!("topic create t{topic} -p 1 {settings}"), "");
-        let produce = format!("produce t{topic} --format json");
-        assert_eq!(warnings(at, &produce, &new), "", "{settings}");
-        let output = Running::start(at, &produce).finish(old.as_bytes());
-        let warned = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.success(), !named.contains("before"), "{warned}");
-        assert_eq!(warned.matches("warning").count(), usize::from(!named.is_empty()), "{warned}");
-        assert!(warned.contains(named), "{settings}: {warned}");
-    }
-    let tombstone = json!({"key": "gone", "value": null, "timestamp": 1000}).to_string();
-    assert!(warnings(at, "produce t4 --format json", &tombstone).contains("delete.retention.ms"));
-    assert_eq!(warnings(at, "produce t0 --format json", &tombstone), "");
-    for flags in ["", "--read-committed"] {
-        assert_eq!(warnings(at, &format!("consume t0 --format json {flags}"), ""), "");
-    }
-}
-
-#[test]
-fn json_dump_warns_once_of_records_without_a_timestamp() {
-    let broker = start_broker(&[]);
-    text(&broker.address, "topic create t -p 1 -c retention.ms=-1", "");
-    let mut batch = crate::common::batch(2, 1).to_vec();
-    // These are the batch's first and greatest timestamps, and then its CRC.
-    batch[27..43].fill(0xff);
-    let crc = model::crc32c::checksum(&batch[21..]);
-    batch[17..21].copy_from_slice(&crc.to_be_bytes());
-    assert_eq!(broker.client().produce("t", -1, &batch).unwrap().0, 0);
-    let warned = warnings(&broker.address, "consume t --format json", "");
-    assert_eq!(warned.matches("has no timestamp").count(), 1, "{warned}");
-    assert_eq!(warnings(&broker.address, "consume t", ""), "");
 }
 
 #[test]
@@ -247,7 +199,7 @@ fn produce_command_sends_each_line_at_once_and_reports_unacknowledged_lines() {
 }
 
 #[test]
-fn consume_with_a_group_resumes_after_the_last_printed_record_and_skips_deleted_ones() {
+fn consume_with_a_group_resumes_after_the_last_printed_record_and_may_skip_deleted_ones() {
     let broker = start_broker(&NO_REBALANCE_DELAY);
     let at = &broker.address;
     text(at, "produce t", &numbers(0..100));
@@ -256,7 +208,7 @@ fn consume_with_a_group_resumes_after_the_last_printed_record_and_skips_deleted_
     assert_eq!(rows(at, "group lag")[0]["lag"], 85);
     text(at, "topic delete-records t -p 0 -o 90", "");
     assert_eq!(rows(at, "group lag g")[0]["deleted_unread"], 75);
-    assert_eq!(text(at, "consume t -g g", ""), numbers(90..100));
+    assert_eq!(text(at, "consume t -g g --yes", ""), numbers(90..100));
     assert_eq!(rows(at, "group lag g")[0]["lag"], 0);
     assert!(failure(at, "group lag missing", "").contains("GROUP_ID_NOT_FOUND"));
 }
@@ -290,73 +242,6 @@ fn two_consume_commands_in_a_group_split_the_partitions_and_commit_on_sigterm() 
     }
     let lag = &rows(at, "group lag g")[0];
     assert_eq!((&lag["state"], &lag["lag"]), (&json!("Empty"), &json!(0)));
-}
-
-#[test]
-fn read_committed_skips_aborted_records_and_stops_at_an_open_transaction() {
-    let broker = start_broker(&[]);
-    let at = &broker.address;
-    text(at, "topic create t -p 1", "");
-    let mut client = broker.client();
-    for (id, outcome) in [("aborted", Some(false)), ("committed", Some(true)), ("open", None)] {
-        let init = InitProducerIdRequest {
-            transactional_id: Some(id.to_owned()),
-            transaction_timeout_ms: 600_000,
-            ..Default::default()
-        };
-        let found = eventually("the coordinator assigns a producer id", || {
-            Some(client.call::<_, InitProducerIdResponse>(&init, 5))
-                .filter(|one| one.error_code == 0)
-        });
-        let (producer_id, producer_epoch) = (found.producer_id, found.producer_epoch);
-        let mut builder = BatchBuilder::default();
-        builder.begin(1000);
-        builder.set_producer(
-            Producer { id: ProducerId(producer_id), epoch: producer_epoch },
-            0,
-            true,
-        );
-        builder.push(1000, None, Some(id.as_bytes()), &[]);
-        let batch = [(0, builder.finish(Compression::None))];
-        let frame = client.frame(ApiKey::Produce, 12, |out| {
-            let topic = TopicRef::Name("t");
-            produce::put_transactional_request(out, 12, id, 30_000, topic, batch.into_iter());
-        });
-        client.send(&frame);
-        let response = client.receive().unwrap();
-        let succeeded = |_, _, error: model::ErrorCode, _| assert_eq!(error.code(), 0);
-        produce::read_response(body(&response, ApiKey::Produce, 12), 12, succeeded).unwrap();
-        if let Some(committed) = outcome {
-            let transactional_id = id.to_owned();
-            let end = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
-            assert_eq!(client.call::<_, EndTxnResponse>(&end, 5).error_code, 0);
-        }
-    }
-    assert_eq!(text(at, "consume t", ""), "aborted\ncommitted\nopen\n");
-    assert_eq!(text(at, "consume t --read-committed -f -n 1", ""), "committed\n");
-    assert_eq!(text(at, "consume t --read-committed", ""), "committed\n");
-
-    // The offsets of the three records are 0, 2 and 4. The first fetch has all markers.
-    for (flags, expected) in [
-        ("", &["aborted transaction, as at offset 0", "still open, as at offset 4"][..]),
-        ("-n 1", &["aborted transaction"]),
-        ("-o 2", &["still open"]),
-        ("-o 2 -n 1", &[]),
-        ("-o 1 --until-offset 4", &[]),
-        ("--read-committed", &["ends partition t-0 at offset 4"]),
-        ("--read-committed -n 1", &[]),
-    ] {
-        let warned = warnings(at, &format!("consume t --format json {flags}"), "");
-        assert_eq!(warned.lines().count(), expected.len(), "{flags}: {warned}");
-        assert!(expected.iter().all(|part| warned.contains(part)), "{flags}: {warned}");
-    }
-    assert_eq!(warnings(at, "consume t", ""), "");
-    let running = rows(at, "transaction list --running-longer-than 0");
-    assert!(running.iter().any(|row| row["transactional_id"] == "open"), "{running:?}");
-    eventually("completed transactions are not listed as running", || {
-        rows(at, "transaction list --running-longer-than 0").len() == 1
-    });
-    assert_eq!(rows(at, "transaction list").len(), 3);
 }
 
 #[test]

@@ -25,13 +25,13 @@ use Fault::*;
 /// Each check, with the faults that cannot hide anything from it.
 const CHECKS: [(&str, &[Fault]); 11] = [
     ("cluster health", &[]),
-    ("cluster restart-check 1", &[]),
+    ("cluster restart-check 1 --allow-downtime", &[]),
     ("cluster balance --without 4,5", &[]),
     ("cluster balance --without 4,5 --execute", &[]),
     ("cluster balance --without 4,5 --watch --interval 1s", &[]),
-    // The partitions that a directory takes offline are in the list, and in the plan's warnings.
+    // The partitions that a directory takes offline are in the list, and in the plan's risks.
     ("cluster partitions --offline", &[OfflineDirectory]),
-    ("cluster reassign plan --brokers 1,2,3", &[OfflineDirectory]),
+    ("cluster reassign plan --brokers 1,2,3 --yes", &[OfflineDirectory]),
     // The route has no principal, and describes only its own node.
     ("/insyncz", &[ClusterPermission, TopicPermission, HungBroker]),
     // A broker lists all partitions of its log directories, whatever the ACLs of their topics.
@@ -188,7 +188,7 @@ fn every_safety_check_fails_and_names_the_cause_if_it_cannot_see_everything() {
     site.cluster.nodes[1].stop();
     superblocks.iter().zip(saved).for_each(|(path, bytes)| std::fs::write(path, bytes).unwrap());
     site.cluster.nodes[1].restart();
-    site.retry("cluster restart-check 1");
+    site.retry("cluster restart-check 1 --allow-downtime");
 
     site.cluster.nodes[1].process().signal("STOP").unwrap();
     site.expect_failures(

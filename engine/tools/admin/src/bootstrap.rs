@@ -1,26 +1,21 @@
 //! Validates a list of bootstrap brokers.
 
-use super::view::warn;
 use model::text::redacted;
 
 const DEFAULT_PORT: u16 = 9092;
 
 /// Returns the list as HOST:PORT[,...]. As in the Java client, a prefix such as `PLAINTEXT://` is
-/// accepted and has no effect. A missing port means 9092. An invalid entry is only a warning if another entry is valid.
+/// accepted and has no effect. A missing port means 9092.
 pub(super) fn normalize(servers: &str) -> Result<String, String> {
-    let (mut valid, mut problems) = (Vec::new(), Vec::new());
-    for entry in servers.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
-        match address_in(entry) {
-            Ok(address) => valid.push(address),
-            Err(why) => problems.push(format!("broker address {}: {why}", redacted(entry))),
-        }
+    let entries = servers.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+    let address = |entry| {
+        address_in(entry).map_err(|why| format!("broker address {}: {why}", redacted(entry)))
+    };
+    let addresses: Vec<String> = entries.map(address).collect::<Result<_, _>>()?;
+    if addresses.is_empty() {
+        return Err(format!("{servers:?} is not a broker address; use HOST:PORT"));
     }
-    if valid.is_empty() {
-        let empty = || format!("{servers:?} is not a broker address; use HOST:PORT");
-        return Err(problems.into_iter().next().unwrap_or_else(empty));
-    }
-    problems.iter().for_each(|problem| warn(problem));
-    Ok(valid.join(","))
+    Ok(addresses.join(","))
 }
 
 fn address_in(entry: &str) -> Result<String, String> {
@@ -59,6 +54,7 @@ mod tests {
             ("a b", "HOST:PORT"),
             (":9092", "host is missing"),
             ("a:99999", "65535"),
+            ("a:1,b:99999", "65535"),
             ("", "HOST:PORT"),
         ] {
             assert!(normalize(servers).unwrap_err().contains(named), "{servers}");

@@ -1,12 +1,12 @@
 //! The `weir config` command, and helpers with which other commands read and alter configs.
 
 use super::address_limits;
-use super::config_effect::SettingNames;
+use super::config_effect::{Effect, SettingNames};
 use super::confirm::Confirmation;
 use super::failures::{format_error, join_failures};
 use super::flags::{DryRun, pair};
 use super::units;
-use super::view::{Format, View, print_line, warn};
+use super::view::{Format, View, print_line, remark};
 use clap::{Subcommand, ValueEnum};
 use client::Cluster;
 use model::ErrorCode;
@@ -134,16 +134,14 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
                 units::setting_value(name, value).map(|value| set(name, &value))
             };
             let changes: Vec<_> = settings.iter().map(change).collect::<Result<_, _>>()?;
-            confirm_separation(cluster, kind, &name, &changes, dry_run, confirmation).await?;
-            alter_and_print(cluster, kind, &name, changes, dry_run.dry_run).await
+            change_settings(cluster, (kind, &name), changes, dry_run.dry_run, confirmation).await
         }
         Verb::Unset { kind, mut name, mut settings, dry_run, confirmation } => {
             if kind == Kind::Cluster {
                 settings.insert(0, std::mem::take(&mut name));
             }
             let changes: Vec<_> = settings.iter().map(|name| unset(name)).collect();
-            confirm_separation(cluster, kind, &name, &changes, dry_run, confirmation).await?;
-            alter_and_print(cluster, kind, &name, changes, dry_run.dry_run).await
+            change_settings(cluster, (kind, &name), changes, dry_run.dry_run, confirmation).await
         }
     }
 }
@@ -168,15 +166,12 @@ pub(crate) fn unset(name: &str) -> IncrementalConfig {
     IncrementalConfig { name: name.to_owned(), config_operation: DELETE, value: None }
 }
 
-/// Warns of a change after which a broker and the others would reject each other.
-async fn confirm_separation(
+/// The ways in which a broker and the others would reject each other after these changes.
+async fn separation_risks(
     cluster: &mut Cluster,
-    kind: Kind,
-    name: &str,
+    (kind, name): (Kind, &str),
     changes: &[IncrementalConfig],
-    dry_run: DryRun,
-    confirmation: Confirmation,
-) -> Result<(), String> {
+) -> Result<Vec<String>, String> {
     let mut risks = Vec::new();
     if matches!(kind, Kind::Broker | Kind::Cluster)
         && changes.iter().any(address_limits::is_changed_by)
@@ -193,35 +188,53 @@ async fn confirm_separation(
         let accepted = response.responses.into_iter().find(|one| one.error_code == 0);
         risks.extend(accepted.and_then(|one| one.error_message).filter(|text| !text.is_empty()));
     }
-    Confirmation { yes: confirmation.yes || dry_run.dry_run }.ask(&risks, false)
+    Ok(risks)
 }
 
-async fn alter_and_print(
+async fn change_settings(
     cluster: &mut Cluster,
-    kind: Kind,
-    name: &str,
+    (kind, name): (Kind, &str),
     changes: Vec<IncrementalConfig>,
     dry_run: bool,
+    confirmation: Confirmation,
 ) -> Result<(), String> {
+    let mut risks = separation_risks(cluster, (kind, name), &changes).await?;
     let names = setting_names(cluster, kind, name).await;
-    // The cluster decides whether the request is valid and authorized, even if it changes nothing.
-    alter(cluster, kind, name, changes.clone(), dry_run).await?;
-    if kind == Kind::Group && name.contains('*') {
-        warn(&format!("{name}: * is not a wildcard, so this concerns only a group with that id"));
-    }
-    let mut is_changed = false;
+    let sets_listeners = changes.iter().any(|change| change.name == "listeners");
+    let (mut remarks, mut is_changed) = (Vec::new(), false);
     for change in &changes {
         let is_unset = change.config_operation == DELETE;
-        let warning = match &names {
+        let effect = match &names {
             Ok(names) if is_unset => names.on_unset(&change.name),
-            Ok(names) => names.on_set(&change.name),
-            Err(why) => {
-                is_unset.then(|| format!("cannot check that {} was set: {why}", change.name))
-            }
+            Ok(names) => names.on_set(&change.name, sets_listeners),
+            Err(why) => is_unset.then(|| {
+                Effect::Harmless(format!("cannot check that {} was set: {why}", change.name))
+            }),
         };
-        is_changed |= !is_unset || warning.is_none() || names.is_err();
-        warning.iter().for_each(|warning| warn(&format!("{}: {warning}", label(name))));
+        is_changed |= !is_unset || effect.is_none() || names.is_err();
+        match effect {
+            Some(Effect::Missed(why)) => risks.push(format!("{}: {why}", label(name))),
+            Some(Effect::Harmless(fact)) => remarks.push(format!("{}: {fact}", label(name))),
+            None => {}
+        }
     }
+    let has_set = changes.iter().any(|change| change.config_operation == SET);
+    if kind == Kind::Group && name.contains('*') && has_set {
+        risks.push(format!(
+            "{name}: * is not a wildcard, so this concerns only a group with that id"
+        ));
+    }
+    // The cluster decides whether the request is valid and authorized, before any question and even
+    // if it changes nothing.
+    if !risks.is_empty() && !dry_run {
+        alter(cluster, kind, name, changes.clone(), true).await?;
+        confirmation.ask(&risks)?;
+    }
+    alter(cluster, kind, name, changes, dry_run).await?;
+    if dry_run {
+        confirmation.unless_dry_run(true).ask(&risks)?;
+    }
+    remarks.iter().for_each(|fact| remark(fact));
     let outcome = match (dry_run, is_changed) {
         (true, _) => "validated, not changed",
         (false, true) => "changed",
@@ -406,7 +419,7 @@ pub(crate) async fn set_on_broker(
     Ok(set.map(|entry| entry.name).collect())
 }
 
-/// The settings that a topic overrides. If the ACLs hide them, it warns and returns `None`.
+/// The settings that a topic overrides. If the ACLs hide them, it says so and returns `None`.
 pub(crate) async fn own_settings(
     cluster: &mut Cluster,
     topic: &str,
@@ -417,7 +430,7 @@ pub(crate) async fn own_settings(
     match ErrorCode::from_code(result.error_code) {
         ErrorCode::None => {}
         ErrorCode::TopicAuthorizationFailed => {
-            warn(&failure());
+            remark(&failure());
             return Ok(None);
         }
         _ => return Err(failure()),

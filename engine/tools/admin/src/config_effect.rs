@@ -13,6 +13,14 @@ const UNLISTED: [&str; 3] = [
     "replica.alter.log.dirs.io.max.bytes.per.second",
 ];
 
+/// Why a change has no effect.
+pub(super) enum Effect {
+    /// The change probably misses the setting that the operator means.
+    Missed(String),
+    /// The resource behaves as it would in Apache Kafka.
+    Harmless(String),
+}
+
 /// The names of a resource's settings before a change.
 pub(super) struct SettingNames {
     /// The overrides of the resource itself, which `unset` can remove.
@@ -71,47 +79,55 @@ impl SettingNames {
     }
 
     /// Why removing this setting changes nothing, if that is so.
-    pub(super) fn on_unset(&self, name: &str) -> Option<String> {
+    pub(super) fn on_unset(&self, name: &str) -> Option<Effect> {
         if self.own.iter().any(|own| own == name) {
             return None;
         }
         Some(match self.is_unknown(name) {
-            true => format!("the setting {} is unknown; {}", redacted(name), self.suggestion(name)),
-            false => format!(
+            true => Effect::Missed(format!(
+                "the setting {} is unknown; {}",
+                redacted(name),
+                self.suggestion(name)
+            )),
+            false => Effect::Harmless(format!(
                 "{name} has no override to remove; `weir config describe --all` shows the source \
                  of its value"
-            ),
+            )),
         })
     }
 
-    /// Why storing this setting may have no effect, if that is so.
-    pub(super) fn on_set(&self, name: &str) -> Option<String> {
+    /// Why storing this setting may have no effect, if that is so. A request that `sets_listeners`
+    /// may add the listener that a name selects.
+    pub(super) fn on_set(&self, name: &str, sets_listeners: bool) -> Option<Effect> {
         if self.ignored.iter().any(|ignored| ignored == name) {
-            return Some(format!(
+            return Some(Effect::Harmless(format!(
                 "{name} has no effect; `weir config describe --all --documentation` says why"
-            ));
+            )));
         }
         if self.overridden.iter().any(|overridden| overridden == name) {
-            return Some(format!(
+            return Some(Effect::Harmless(format!(
                 "at least one broker overrides {name} and keeps its own value; see `weir config \
                  describe broker ID`"
-            ));
+            )));
         }
         if let Some(rest) = name.to_lowercase().strip_prefix("listener.name.")
+            && !sets_listeners
             && !self.listeners.is_empty()
             && !self.listeners.iter().any(|listener| rest.starts_with(&format!("{listener}.")))
         {
             let listener = rest.split('.').next().unwrap_or_default();
             let listeners = self.listeners.join(", ");
-            return Some(format!(
+            return Some(Effect::Missed(format!(
                 "the broker has no listener {listener}, so {name} has no effect on it; its \
                  listeners are {listeners}"
-            ));
+            )));
         }
         // Weir refuses an unknown name, but Apache Kafka stores it for a broker.
         self.is_unknown(name).then(|| {
             let suggestion = self.suggestion(name);
-            format!("the broker lists no setting {name}, so it may have no effect; {suggestion}")
+            Effect::Missed(format!(
+                "the broker lists no setting {name}, so it may have no effect; {suggestion}"
+            ))
         })
     }
 }

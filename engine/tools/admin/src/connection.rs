@@ -1,6 +1,7 @@
 //! The options that select a cluster, and the order in which their sources apply.
 
-use super::view::warn;
+use super::client_properties::{CLIENT_ID, ClientProperties, REQUEST_TIMEOUT};
+use super::view::remark;
 use super::{bootstrap, profiles, units};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
@@ -79,34 +80,58 @@ impl Where {
     }
 
     /// The bootstrap brokers as HOST:PORT[,...], and the settings for connections to them.
-    /// Warns on standard error about client properties that have no effect.
     pub fn resolve(&self) -> Result<(String, Settings), String> {
-        client::report_warnings_to(warn);
+        self.resolve_for("weir-admin", &[]).map(|(servers, settings, _)| (servers, settings))
+    }
+
+    /// As `resolve`, for a command with this default `client.id` that obeys or refuses the
+    /// `interpreted` client properties.
+    pub(crate) fn resolve_for(
+        &self,
+        client_id: &str,
+        interpreted: &[&str],
+    ) -> Result<(String, Settings, ClientProperties), String> {
+        client::report_warnings_to(remark);
         let (flags, overrides) = (&self.0, self.overrides()?);
         let profile =
             self.profile()?.as_deref().map(profiles::find).transpose()?.unwrap_or_default();
         let path = flags.command_config.as_deref().or(profile.command_config.as_deref());
-        let mut settings = Settings::plaintext("weir-admin");
-        settings.request_timeout = flags.timeout;
-        let mut of_properties = None;
+        let (mut settings, names_brokers) = (Settings::default(), overrides.name_brokers());
+        let (mut of_properties, mut properties) = (None, ClientProperties::default());
         if path.is_some() || !overrides.is_empty() {
             let config = CommandConfig::with_overrides(path, &overrides)?;
             settings.security = Arc::clone(&config.security);
-            warn_of_unused(&config);
-            config.override_warnings.iter().for_each(|warning| warn(&format!("-X: {warning}")));
-            of_properties = config.bootstrap_servers;
+            of_properties = config.bootstrap_servers.clone();
+            properties = ClientProperties::new(config, overrides, interpreted)?;
         }
-        if overrides.name_brokers() && of_properties.is_none() {
+        settings.client_id = properties.get(CLIENT_ID).unwrap_or(client_id).to_owned();
+        if settings.client_id.len() > i16::MAX as usize {
+            return Err(properties.refusal(CLIENT_ID, "the limit is 32767 bytes"));
+        }
+        let milliseconds =
+            |text: &str| units::timeout(&format!("{}ms", text.parse::<u32>().ok()?)).ok();
+        settings.request_timeout = properties.or_flag(
+            flags.timeout,
+            REQUEST_TIMEOUT,
+            "milliseconds above 0",
+            milliseconds,
+        )?;
+        if names_brokers && of_properties.is_none() {
             return Err("-X: bootstrap.servers is empty; use HOST:PORT".to_owned());
         }
-        if overrides.name_brokers() && flags.bootstrap_server.is_some() {
-            warn("-X: ignoring bootstrap.servers, because -b names the brokers");
+        if names_brokers
+            && flags.bootstrap_server.is_some()
+            && flags.bootstrap_server != of_properties
+        {
+            return Err(
+                "-X: bootstrap.servers and -b name different brokers; remove one".to_owned()
+            );
         }
         let servers = (flags.bootstrap_server.clone())
-            .or(profile.bootstrap_server.filter(|_| !overrides.name_brokers()))
+            .or(profile.bootstrap_server.filter(|_| !names_brokers))
             .or(of_properties);
         let servers = bootstrap::normalize(servers.as_deref().unwrap_or(DEFAULT_BOOTSTRAP_SERVER))?;
-        Ok((servers, settings))
+        Ok((servers, settings, properties))
     }
 
     /// The name of the profile that applies, if any.
@@ -125,18 +150,6 @@ impl Where {
             return Err("-X: put all properties after the name of the last subcommand".to_owned());
         }
         Overrides::parse(&self.0.command_property).map_err(|why| format!("-X: {why}"))
-    }
-}
-
-fn warn_of_unused(config: &CommandConfig) {
-    let is_unused = |name: &&str| !["bootstrap.servers", "metadata.broker.list"].contains(name);
-    let unused: Vec<&str> = config.unused.iter().map(String::as_str).filter(is_unused).collect();
-    if !unused.is_empty() {
-        warn(&format!(
-            "{}: ignoring {}; only bootstrap.servers and the TLS and SASL settings apply",
-            config.path.display(),
-            unused.join(", ")
-        ));
     }
 }
 

@@ -47,13 +47,20 @@ pub(super) fn report(line: &str) {
     let _ = writeln!(std::io::stderr(), "weir: {}", printable(line));
 }
 
+/// A message as one printable line, without the secrets of the command line. A broker may quote the
+/// value of a setting that it rejects.
+pub(super) fn redacted_line(message: &str) -> String {
+    static SECRETS: LazyLock<Secrets> = LazyLock::new(|| {
+        let variables = ["WEIR_BOOTSTRAP_SERVER", "WEIR_SCHEMA_REGISTRY"].map(std::env::var_os);
+        Secrets::of(std::env::args_os().chain(variables.into_iter().flatten()))
+    });
+    printable(&SECRETS.redact(message)).into_owned()
+}
+
 /// Prints each failure on standard error, without secrets, and returns exit code 1.
 pub fn failed(why: &str) -> ExitCode {
-    // A broker may quote the value of a setting that it rejects.
-    let variables = ["WEIR_BOOTSTRAP_SERVER", "WEIR_SCHEMA_REGISTRY"].map(std::env::var_os);
-    let secrets = Secrets::of(std::env::args_os().chain(variables.into_iter().flatten()));
     for failure in split(why) {
-        let _ = writeln!(std::io::stderr(), "weir: {}", printable(&secrets.redact(failure)));
+        let _ = writeln!(std::io::stderr(), "weir: {}", redacted_line(failure));
     }
     ExitCode::FAILURE
 }

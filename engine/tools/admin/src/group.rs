@@ -1,11 +1,13 @@
 //! `weir group`: its subcommands, and those that only display groups.
 
+use super::confirm::Confirmation;
 use super::failures::{ask_every_broker, format_error, join_failures};
-use super::group_changes::{To, delete, delete_offsets, reset};
+use super::group_changes::{delete, delete_offsets, reset};
 use super::group_state::{Assigned, described};
 use super::lag::{self, PartitionLag};
 use super::offsets::{EARLIEST, LATEST, Lookups, offline_coordinators};
 use super::offsets_file;
+use super::reset_targets::To;
 use super::share_group;
 use super::units;
 use super::view::{Format, View, print_line};
@@ -86,8 +88,8 @@ pub(crate) struct Reset {
     to_offset: Option<i64>,
     /// Reset to the first record at or after this time: 2026-01-31T12:00:00Z, milliseconds
     /// since 1970, or a duration before now such as 15m
-    #[arg(long, group = "to", value_name = "TIME", value_parser = units::time)]
-    to_datetime: Option<i64>,
+    #[arg(long, group = "to", value_name = "TIME", value_parser = time_and_spelling)]
+    to_datetime: Option<(i64, bool)>,
     /// Shift the offsets by this number; a negative number rewinds
     #[arg(long, group = "to", value_name = "N", allow_negative_numbers = true)]
     shift_by: Option<i64>,
@@ -103,6 +105,13 @@ pub(crate) struct Reset {
     /// Print the new offsets as CSV for --from-file, as Kafka's tool does
     #[arg(long)]
     export: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+/// A point in time, and whether it is written as a plain number.
+fn time_and_spelling(text: &str) -> Result<(i64, bool), String> {
+    Ok((units::time(text)?, text.trim().parse::<i64>().is_ok()))
 }
 
 impl Reset {
@@ -112,9 +121,9 @@ impl Reset {
             Self { to_current: true, .. } => To::Current,
             Self { to_offset: Some(offset), .. } => To::Offset(offset),
             Self { shift_by: Some(by), .. } => To::Shifted(by),
-            Self { to_datetime: Some(ms), .. } => {
+            Self { to_datetime: Some((ms, is_number)), .. } => {
                 units::report_time("--to-datetime", ms);
-                To::Time(ms)
+                if is_number { To::Milliseconds(ms) } else { To::Time(ms) }
             }
             Self { from_file: Some(ref path), .. } => {
                 To::Listed(offsets_file::read(path, &self.group)?)
@@ -122,7 +131,8 @@ impl Reset {
             _ => To::Time(LATEST),
         };
         let format = (!self.export).then_some(format);
-        reset(cluster, self.group, self.topic, &to, self.execute, format).await
+        let confirmation = self.confirmation.unless_dry_run(!self.execute);
+        reset(cluster, (self.group, self.topic), &to, self.execute, confirmation, format).await
     }
 }
 

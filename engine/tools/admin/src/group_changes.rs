@@ -3,12 +3,14 @@
 //! Each looks up and checks everything before its first change. A reset that the coordinator
 //! accepts only in part is undone.
 
+use super::confirm::Confirmation;
 use super::failures::{format_error, join_failures, unchanged_if_any};
 use super::group_state::{committed, described, position};
-use super::offsets::{self, EARLIEST, LATEST, Offsets, Partition};
+use super::offsets::{Offsets, Partition};
 use super::offsets_file;
+use super::reset_targets::{To, targets};
 use super::share_group;
-use super::view::{Format, View, print_line, warn};
+use super::view::{Format, View, print_line};
 use client::Cluster;
 use model::ErrorCode;
 use serde_json::json;
@@ -23,7 +25,7 @@ use wire::messages::{
 type Results = BTreeMap<Partition, i16>;
 type Commits = BTreeMap<Partition, OffsetFetchPartitionResponse>;
 
-fn name_of((topic, index): &Partition) -> String {
+pub(super) fn name_of((topic, index): &Partition) -> String {
     format!("{topic}-{index}")
 }
 
@@ -150,78 +152,13 @@ async fn delete_commits(
     Ok(results)
 }
 
-/// The target of a reset.
-pub(super) enum To {
-    Offset(i64),
-    Shifted(i64),
-    /// The committed offsets, even those outside the log.
-    Current,
-    Time(i64),
-    Listed(offsets_file::Rows),
-}
-
-/// The new offset of each partition, within its log.
-async fn targets(
-    cluster: &mut Cluster,
-    partitions: &[Partition],
-    before: &Offsets,
-    to: &To,
-) -> Result<Offsets, String> {
-    if matches!(to, To::Current) {
-        return Ok(partitions
-            .iter()
-            .filter_map(|one| Some((one.clone(), *before.get(one)?)))
-            .collect());
-    }
-    let starts = offsets::list(cluster, partitions, EARLIEST).await?;
-    // The end comes before the time: a record that is appended between the two must not be skipped.
-    let ends = offsets::list(cluster, partitions, LATEST).await?;
-    let by_time = match to {
-        To::Time(time) => offsets::list(cluster, partitions, *time).await?,
-        _ => Offsets::new(),
-    };
-    let target = |partition: &Partition| {
-        let (start, end) = (starts[partition], ends[partition]);
-        if !(0..=end).contains(&start) {
-            return Err(format!("{}: the log changed during the lookup", name_of(partition)));
-        }
-        let offset = match (to, before.get(partition)) {
-            (To::Current, _) => unreachable!("the committed offsets need no lookup"),
-            (To::Offset(offset), _) => *offset,
-            (To::Listed(rows), _) => rows[partition].0,
-            (To::Shifted(by), Some(current)) => current.saturating_add(*by),
-            (To::Shifted(_), None) => {
-                return Err(format!("{}: the group has no offset to shift", name_of(partition)));
-            }
-            // The leader has answered that no record is that late.
-            (To::Time(_), _) if by_time[partition] < 0 => {
-                warn(&format!(
-                    "{}: no record is that late, so the new offset is the log end",
-                    name_of(partition)
-                ));
-                end
-            }
-            (To::Time(_), _) => by_time[partition],
-        };
-        let nearest = offset.clamp(start, end);
-        if nearest != offset {
-            warn(&format!(
-                "{}: offset {offset} is outside the log, so the new offset is {nearest}",
-                name_of(partition)
-            ));
-        }
-        Ok((partition.clone(), nearest))
-    };
-    partitions.iter().map(target).collect()
-}
-
 /// Resets a group's offsets. Without a `format`, it prints the new offsets as CSV.
 pub(super) async fn reset(
     cluster: &mut Cluster,
-    group: String,
-    topics: Vec<String>,
+    (group, topics): (String, Vec<String>),
     to: &To,
     execute: bool,
+    confirmation: Confirmation,
     format: Option<Format>,
 ) -> Result<(), String> {
     let is_share = is_share_group(cluster, &group).await?;
@@ -236,7 +173,8 @@ pub(super) async fn reset(
         return Err(format!("group {group} has no offsets; name topics with --topic"));
     }
     let after = targets(cluster, &partitions, &before, to).await;
-    let after = after.map_err(|why| format!("{why}; no offset was changed"))?;
+    let (after, risk) = after.map_err(|why| format!("{why}; no offset was changed"))?;
+    confirmation.ask(risk.as_slice())?;
     match execute {
         true if is_share => reset_share_group(cluster, &group, &before, &after).await?,
         true => reset_commits(cluster, &group, &after).await?,

@@ -2,7 +2,7 @@
 
 use super::group_state::{GroupView, described, position};
 use super::offsets::{EARLIEST, LATEST, Lookups, Partition};
-use super::view::{View, warn};
+use super::view::{View, remark};
 use client::Cluster;
 use client::lag::{Lag, Offsets, Total};
 use serde_json::json;
@@ -75,15 +75,17 @@ async fn with_rest_of_topics(
 
 fn warn_of_unread(group: &str, total: Total) {
     if let Some(deleted @ 1..) = total.deleted {
-        warn(&format!("group {group}: {deleted} records were deleted before the group read them"));
+        remark(&format!(
+            "group {group}: {deleted} records were deleted before the group read them"
+        ));
     }
     if total.is_ahead {
-        warn(&format!(
+        remark(&format!(
             "group {group}: a committed offset is beyond the log end, so its consumer will reset it"
         ));
     }
     if let Some(records @ 1..) = total.uncommitted {
-        warn(&format!(
+        remark(&format!(
             "group {group}: the lag omits {records} records in partitions without a committed offset"
         ));
     }

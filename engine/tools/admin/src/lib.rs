@@ -8,6 +8,7 @@ mod acl;
 mod address_limits;
 mod backoff;
 mod bootstrap;
+mod client_properties;
 mod cluster;
 mod config;
 mod config_effect;
@@ -29,6 +30,7 @@ pub mod output;
 mod profiles;
 mod quota;
 mod records;
+mod reset_targets;
 mod share_group;
 mod sizes;
 mod streams_group;
@@ -158,21 +160,22 @@ pub fn run(matches: &clap::ArgMatches) -> Option<ExitCode> {
 }
 
 async fn run_on_cluster(admin: Admin, place: &Where, format: Format) -> Result<(), String> {
-    let (bootstrap, mut settings) = place.resolve()?;
     let admin = match admin {
         // These have no fixed end, so the timeout applies to each request.
         Admin::Records(verb) | Admin::Topic(TopicVerb::Records(verb)) => {
-            return records::run(verb, &bootstrap, settings).await;
+            return records::run(verb, place).await;
         }
         Admin::Cluster(cluster::Verb::Balance(args)) if args.watch => {
+            let (bootstrap, settings) = place.resolve()?;
             return cluster::balance::watch::run(&args, &bootstrap, &settings, format).await;
         }
         admin => admin,
     };
+    let ((bootstrap, mut settings), mut limit) = (place.resolve()?, place.timeout());
     if matches!(admin, Admin::Cluster(cluster::Verb::Health)) {
-        settings.request_timeout = place.timeout().or(Some(HEALTH_TIMEOUT));
+        limit = Some(*settings.request_timeout.get_or_insert(HEALTH_TIMEOUT));
     }
-    let deadline = settings.request_timeout.map(|timeout| clock::now() + timeout);
+    let deadline = limit.map(|limit| clock::now() + limit);
     let mut cluster = Cluster::open_first(&bootstrap, &settings).await?;
     let done = timer::before(deadline, dispatch(&mut cluster, admin, format)).await;
     done.unwrap_or_else(|| {

@@ -1,6 +1,7 @@
 //! Finds the changes of users and ACLs after which the nodes of a cluster would reject each other.
 //! Only Weir's brokers report how they authenticate and are authorized.
 
+use crate::acl::access::{may_act_as_node, may_have_cluster_action};
 use crate::cluster::disk_checks::{Responses, describe_all};
 use crate::cluster::known::registered;
 use auth::Identity;
@@ -49,11 +50,17 @@ pub(crate) async fn of_user(
     let Some(&hash) = used.first() else {
         responses.values().flatten().find(|one| !one.scram_user.is_empty())?;
         let risk = of_unchecked(cluster, &responses, &format!("the user {user}")).await?;
-        // No broker depends on the credentials of a new user.
-        return (!is_new(cluster, user).await).then_some(risk);
+        // No broker depends on a new user, or on one that the authorizer rejects as a node.
+        let may_be_used =
+            !is_new(cluster, user).await && may_act_as_node(cluster, &format!("User:{user}")).await;
+        return may_be_used.then_some(risk);
     };
     let effect = match password {
         Some(password) if is_current(cluster, hash, user, password).await => return None,
+        // The brokers cannot authenticate now, so a new password may be the remedy.
+        Some(_) if is_new(cluster, user).await || are_all_rejected(cluster, user).await => {
+            return None;
+        }
         Some(_) => "unless this is the password in their sasl.jaas.config",
         None => "without this user",
     };
@@ -63,6 +70,15 @@ pub(crate) async fn of_user(
          second user instead, as \"Rotate the nodes' credentials\" in the manual describes",
         brokers.join(",")
     ))
+}
+
+/// Whether the other brokers reject the new connections of every broker that uses `user`.
+async fn are_all_rejected(cluster: &Cluster, user: &str) -> bool {
+    let responses = describe_all(cluster, true).await;
+    let mut using = responses.values().flatten().filter(|one| one.scram_user == user).peekable();
+    using.peek().is_some()
+        && using
+            .all(|one| one.connections.iter().any(|link| link.is_rejected && !link.to_controller))
 }
 
 async fn is_new(cluster: &mut Cluster, user: &str) -> bool {
@@ -103,6 +119,7 @@ pub(crate) async fn of_acls(
     let is_of_nodes = |acl: &&Acl| {
         acl.kind == Kind::Cluster
             && matches!(acl.operation, Operation::All | Operation::ClusterAction)
+            && may_have_cluster_action(before, &acl.principal)
     };
     if rejected.is_empty()
         && links.count() > 0

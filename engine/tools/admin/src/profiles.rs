@@ -4,7 +4,8 @@
 //! of the current profile is in a second file, so that every release can read the first.
 
 use super::bootstrap;
-use super::view::{Format, View, print_line, warn};
+use super::confirm::Confirmation;
+use super::view::{Format, View, print_line, remark};
 use clap::Subcommand;
 use client::CommandConfig;
 use serde_json::{Map, Value, json};
@@ -47,6 +48,8 @@ pub(crate) enum Verb {
         /// Select no profile
         #[arg(long, conflicts_with = "name")]
         none: bool,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// Delete a profile
     Delete {
@@ -203,15 +206,21 @@ pub(super) fn run(verb: Verb) -> Result<(), String> {
             profiles.save()?;
             print_line(&format!("{name}: saved in {}", profiles.path.display()));
         }
-        Verb::Use { name: Some(name), .. } => {
+        Verb::Use { name: Some(name), confirmation, .. } => {
             profiles.get(&name)?;
+            let variables = ["WEIR_BOOTSTRAP_SERVER", "WEIR_COMMAND_CONFIG", "WEIR_PROFILE"];
+            let overrides = |variable: &&str| {
+                std::env::var_os(variable).is_some_and(|text| !text.is_empty() && text != *name)
+            };
+            let risk = |variable| {
+                format!(
+                    "{variable} overrides the current profile, so commands would not use {name}; \
+                     unset the variable"
+                )
+            };
+            confirmation.ask(&Vec::from_iter(variables.into_iter().filter(overrides).map(risk)))?;
             profiles.select(Some(&name))?;
             print_line(&format!("{name}: is the current profile"));
-            let variables = ["WEIR_BOOTSTRAP_SERVER", "WEIR_COMMAND_CONFIG", "WEIR_PROFILE"];
-            let is_set = |name: &&str| std::env::var_os(name).is_some_and(|text| !text.is_empty());
-            for variable in variables.into_iter().filter(is_set) {
-                warn(&format!("{variable} overrides the current profile; unset the variable"));
-            }
         }
         Verb::Use { name: None, .. } => {
             profiles.select(None)?;
@@ -223,7 +232,7 @@ pub(super) fn run(verb: Verb) -> Result<(), String> {
             print_line(&format!("{name}: deleted"));
             if selected()? == Some(name) {
                 profiles.select(None)?;
-                warn("that was the current profile, so commands use the default address again");
+                remark("that was the current profile, so commands use the default address again");
             }
         }
     }

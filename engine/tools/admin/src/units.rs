@@ -26,18 +26,19 @@ pub(crate) fn timeout(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses an amount of bytes. `K`, `M` and `G` alone are refused, because tools disagree on whether
-/// they are powers of two. A unit such as `Mb` means bytes, and causes a warning.
-fn bytes(text: &str) -> Option<Amount> {
-    let amount = Amount::parse(text).filter(|amount| amount.unit != Unit::DecimalPrefix)?;
-    if amount.unit == Unit::BytesOrBits {
-        crate::view::warn(&format!("{text} is ambiguous and means bytes here; {BYTES_OR_BITS}"));
+/// they are powers of two. So is a unit such as `Mb`, which may mean bits.
+fn bytes(text: &str) -> Result<Option<Amount>, String> {
+    match Amount::parse(text) {
+        Some(amount) if amount.unit == Unit::BytesOrBits => {
+            Err(format!("the unit is ambiguous; {BYTES_OR_BITS}"))
+        }
+        amount => Ok(amount.filter(|amount| amount.unit != Unit::DecimalPrefix)),
     }
-    Some(amount)
 }
 
 /// A positive whole number of bytes per second.
 pub(super) fn rate(text: &str) -> Result<u64, String> {
-    bytes(text).and_then(|amount| amount.whole).filter(|bytes| *bytes > 0).ok_or_else(|| {
+    bytes(text)?.and_then(|amount| amount.whole).filter(|bytes| *bytes > 0).ok_or_else(|| {
         "expected a size per second in whole bytes, such as 4096, 512KiB, 100MB or 400Mbit/s".into()
     })
 }
@@ -58,7 +59,8 @@ pub(super) fn setting_value(name: &str, value: &str) -> Result<String, String> {
             || name.ends_with(".throttled.rate")
             || name.contains(".bytes") =>
         {
-            let bytes = bytes(value).and_then(|amount| amount.of_setting(name));
+            let amount = bytes(value).map_err(|why| invalid(&why))?;
+            let bytes = amount.and_then(|amount| amount.of_setting(name));
             return Ok(bytes.ok_or_else(|| invalid(SIZE_EXPECTED))?.to_string());
         }
         _ => return Ok(value.to_owned()),
@@ -89,16 +91,10 @@ pub fn display_seconds(seconds: u64) -> String {
     }
 }
 
-/// A point in time, as milliseconds since the Unix epoch. A plain number always means milliseconds,
-/// and causes a warning if it looks like seconds or a date.
+/// A point in time, as milliseconds since the Unix epoch. A plain number that looks like seconds or
+/// a date is refused.
 pub(super) fn time(text: &str) -> Result<i64, String> {
-    point_in_time(text, clock::unix_ms()).or_else(|why| {
-        let Ok(ms) = text.trim().parse() else { return Err(why) };
-        crate::view::warn(&format!(
-            "{ms} has no unit and means milliseconds since 1970, but {why}, or as @SECONDS"
-        ));
-        Ok(ms)
-    })
+    point_in_time(text, clock::unix_ms())
 }
 
 /// Prints the time that a flag was understood as, on standard error.
@@ -123,7 +119,6 @@ mod tests {
             ("max.message.bytes", "2 MB", "2000000"),
             ("leader.replication.throttled.rate", "10MB/s", "10000000"),
             ("leader.replication.throttled.rate", "80Mbit/s", "10000000"),
-            ("retention.bytes", "50Mb", "50000000"),
             ("retention.bytes", "100,000", "100000"),
             ("ssl.key.password", "7d", "7d"),
         ] {
@@ -136,6 +131,7 @@ mod tests {
             ("retention.ms", "99999999999999w"),
             ("retention.ms", "1h-5m"),
             ("retention.bytes", "1G"),
+            ("retention.bytes", "50Mb"),
             ("retention.bytes", "1GB/day"),
             ("log.retention.hours", "90m"),
         ] {
@@ -156,8 +152,8 @@ mod tests {
         assert_eq!(time("2023-11-14T22:13:20Z"), Ok(1_700_000_000_000));
         assert_eq!(time("2023-11-14T23:43:20+01:30"), Ok(1_700_000_000_000));
         assert_eq!(time("2023-11-14T22:13:20.5"), Ok(1_700_000_000_500));
-        for plain in [1_700_000_000, 20_260_131, 2026, 1_700_000_000_000_000] {
-            assert_eq!(time(&plain.to_string()), Ok(plain));
+        for plain in [1_700_000_000_i64, 20_260_131, 2026, 1_700_000_000_000_000] {
+            assert!(time(&plain.to_string()).unwrap_err().contains("ambiguous"));
         }
         assert_eq!(time("1970-01-02"), Ok(86_400_000));
         assert!(time("1h").unwrap() <= clock::unix_ms() - 3_600_000);

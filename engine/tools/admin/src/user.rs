@@ -78,7 +78,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             let password = password_of(&password_file)?;
             let hashes = mechanism.map_or(Hash::ALL.to_vec(), |one| vec![one.hash()]);
             let risk = node_access::of_user(cluster, &name, &hashes, Some(&password)).await;
-            confirmation.ask(risk.as_slice(), password_file == "-")?;
+            confirmation.ask(risk.as_slice())?;
             // A request may alter each user only once, so send one request per mechanism.
             for (done, hash) in hashes.iter().enumerate() {
                 let upsertion = salted(&name, &password, *hash, iterations);
@@ -96,7 +96,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
                 return Err(format!("{name}: the user does not exist"));
             }
             let risk = node_access::of_user(cluster, &name, &mechanisms, None).await;
-            confirmation.ask(risk.as_slice(), false)?;
+            confirmation.ask(risk.as_slice())?;
             for (done, hash) in mechanisms.iter().enumerate() {
                 let deletion = ScramDeletion { name: name.clone(), mechanism: hash.number() };
                 let altered = alter(cluster, vec![deletion], Vec::new()).await;

@@ -94,9 +94,10 @@ pub(crate) fn print_line(line: &str) {
     print(&format!("{}\n", printable(line)));
 }
 
-/// Prints a warning on standard error.
-pub fn warn(warning: &str) {
-    let _ = writeln!(std::io::stderr(), "weir: warning: {}", printable(warning));
+/// Prints a fact that predicts no harm on standard error. A prediction of harm is a refusal, which
+/// `Confirmation` prints.
+pub fn remark(fact: &str) {
+    let _ = writeln!(std::io::stderr(), "weir: note: {}", printable(fact));
 }
 
 /// Prints a JSON document.

@@ -4,7 +4,7 @@ use super::browser::Browser;
 use super::fixture::{AS_TEXT, Console, MARKUP, produce};
 use super::registry_stub::{broker_with_values, consume_rows, framed, registry};
 use crate::common::{BrokerExt, start_broker};
-use crate::produce_consume::{Running, bytes, text};
+use crate::produce_consume::{Running, bytes, failure, text};
 use model::Compression;
 use model::record_batch::BatchBuilder;
 use serde_json::{Value, json};
@@ -61,7 +61,7 @@ fn broker_with_records() -> Broker {
 
 #[test]
 #[ignore = "slow: cargo xtask check"]
-fn consume_prints_decoded_records_and_the_others_as_raw_bytes_with_a_warning() {
+fn consume_prints_decoded_records_and_the_others_as_raw_bytes_and_then_fails() {
     let (broker, (url, paths)) = (broker_with_records(), registry(schema_at));
     let consume = format!("consume t --schema-registry {url} --key-deserializer long");
     let output = Running::start(&broker.address, &format!("{consume} -K =")).finish(b"");
@@ -73,12 +73,17 @@ fn consume_prints_decoded_records_and_the_others_as_raw_bytes_with_a_warning() {
         json!(MARKUP)
     );
     assert_eq!(printed, expected);
-    let [deep, unknown] = warnings.lines().collect::<Vec<_>>()[..] else { panic!("{warnings}") };
+    assert_eq!(output.status.code(), Some(1));
+    let [deep, unknown, count] = warnings.lines().collect::<Vec<_>>()[..] else {
+        panic!("{warnings}")
+    };
     assert!(deep.contains("offset 3") && deep.contains("nested more than"), "{deep}");
     assert!(unknown.contains("schema 9: the registry does not have"), "{unknown}");
+    assert!(count.contains("3 keys or values were not deserialized"), "{count}");
     assert_eq!(paths.try_iter().count(), 7, "only the unknown schema takes a second request");
 
-    let lines = text(&broker.address, &format!("{consume} --format json"), "");
+    let dump = Running::start(&broker.address, &format!("{consume} --format json")).finish(b"");
+    let lines = String::from_utf8(dump.stdout).unwrap();
     let rows: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(
         (&rows[1]["value_decoded"]["total"], &rows[1]["key_decoded"]),
@@ -106,7 +111,7 @@ fn data_at_the_nesting_limit_overflows_the_stack_of_neither_consume_nor_the_cons
     text(&broker.address, "topic create t -p 1", "");
     bytes(&broker.address, "produce t", &value);
     let consume = format!("consume t --schema-registry {url} --format json");
-    assert!(text(&broker.address, &consume, "").contains("nested more than 64"));
+    assert!(failure(&broker.address, &consume, "").contains("nested more than 64"));
     let console = Console::start_with(&broker.address, &["--schema-registry", &url]);
     console.until("/api/records?topic=t", |body| body.to_string().contains("nested more than 64"));
 }

@@ -2,7 +2,7 @@
 
 use super::fixture::produce;
 use crate::common::{BrokerExt, start_broker};
-use crate::produce_consume::text;
+use crate::produce_consume::Running;
 use model::Compression;
 use model::record_batch::BatchBuilder;
 use serde_json::{Value, json};
@@ -49,6 +49,8 @@ pub(super) fn broker_with_values(key: Option<&[u8]>, values: &[Vec<u8>]) -> Brok
 /// The records of topic `t`, as `weir consume --format json` prints them.
 pub(super) fn consume_rows(broker: &Broker, url: &str) -> Vec<Value> {
     let consume = format!("consume t --schema-registry {url} --format json");
-    let lines = text(&broker.address, &consume, "");
+    let output = Running::start(&broker.address, &consume).finish(b"");
+    let lines = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(output.status.success(), !lines.contains("_error\":"), "{lines}");
     lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }

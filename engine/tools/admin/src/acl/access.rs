@@ -29,6 +29,27 @@ pub(super) async fn is_super_user(cluster: &mut Cluster, principal: &str) -> boo
     response.is_ok_and(|response| response.is_super_user)
 }
 
+/// Whether the authorizer may let a principal act as a node. It is true if that is unknown.
+pub(crate) async fn may_act_as_node(cluster: &mut Cluster, principal: &str) -> bool {
+    let Ok(known) = super::selection::describe_all(cluster).await else { return true };
+    is_super_user(cluster, principal).await
+        || may_have_cluster_action(&indexed(&known), principal)
+            && (known.iter().any(|acl| acl.kind == Kind::Cluster)
+                || allows_if_no_acl(cluster).await != Some(false))
+}
+
+/// Whether these ACLs allow a principal ClusterAction from some host, or say nothing on the cluster.
+/// `User:*` stands for any principal.
+pub(crate) fn may_have_cluster_action(acls: &Acls, principal: &str) -> bool {
+    let of_cluster = || acls.iter().map(|(_, acl)| acl).filter(|acl| acl.kind == Kind::Cluster);
+    let grants = |acl: &Acl| {
+        acl.allows
+            && matches!(acl.operation, Operation::All | Operation::ClusterAction)
+            && (acl.principal == principal || [principal, &acl.principal].contains(&"User:*"))
+    };
+    of_cluster().next().is_none() || of_cluster().any(grants)
+}
+
 pub(super) fn indexed<'a>(acls: impl IntoIterator<Item = &'a Acl>) -> Acls {
     let mut indexed = Acls::default();
     (0u128..).zip(acls).for_each(|(id, acl)| indexed.insert(id.to_be_bytes(), acl.clone()));

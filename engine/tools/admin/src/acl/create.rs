@@ -6,7 +6,7 @@ use super::selection::{self, Resources};
 use crate::confirm::Confirmation;
 use crate::failures::{format_error, join_failures, unchanged_if_any};
 use crate::node_access;
-use crate::view::{print_line, warn};
+use crate::view::print_line;
 use auth::acl::{ALLOW, ANY, Acl, DENY, Kind, Operation};
 use clap::Args;
 use client::Cluster;
@@ -125,22 +125,23 @@ pub(super) async fn run(cluster: &mut Cluster, rule: &Rule, allows: bool) -> Res
     }
     // Kafka would store such an ACL and never apply it, which is unsafe only if it denies.
     let impossible = impossible(rule, &acls).into_iter();
+    let mut risks = Vec::new();
     match allows {
-        true => impossible.for_each(|why| warn(&format!("the ACL allows nothing: {why}"))),
+        true => risks.extend(impossible.map(|why| format!("the ACL allows nothing: {why}"))),
         false => unchanged_if_any(impossible.collect())?,
     }
-    doubtful(rule, &acls).iter().for_each(|why| warn(why));
+    risks.extend(doubtful(rule, &acls));
     if !allows && access::is_super_user(cluster, &rule.principal).await {
-        warn(&format!("the ACL denies nothing while {} is in super.users", rule.principal));
+        risks.push(format!("the ACL denies nothing while {} is in super.users", rule.principal));
     }
     if acls.iter().any(|acl| acl.kind == Kind::Cluster)
         && let Ok(known) = selection::describe_all(cluster).await
     {
         let (before, after) = (access::indexed(&known), access::indexed(known.iter().chain(&acls)));
         let denying = acls.iter().filter(|acl| !acl.allows);
-        let risks = node_access::of_acls(cluster, (&before, &after), denying).await;
-        rule.confirmation.ask(&risks, false)?;
+        risks.extend(node_access::of_acls(cluster, (&before, &after), denying).await);
     }
+    rule.confirmation.ask(&risks)?;
     let creation = |acl: &Acl| AclCreation {
         resource_type: acl.kind.number(),
         resource_pattern_type: acl.pattern(),

@@ -1,6 +1,6 @@
 //! The `weir acl` command, which lists, creates and removes ACLs.
 
-mod access;
+pub(crate) mod access;
 mod create;
 mod names;
 mod remove;

@@ -6,17 +6,18 @@ use super::selection::{self, Permission, Selection};
 use crate::confirm::Confirmation;
 use crate::failures::{format_error, join_failures, report};
 use crate::node_access;
-use crate::view::{Format, print_line, warn};
+use crate::view::{Format, print_line, remark};
 use auth::acl::{ANY_NUMBER, Acl, Filter, Kind, Operation};
 use clap::Args;
 use client::Cluster;
+use model::ErrorCode;
 use wire::messages::{DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse};
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Removal {
     #[command(flatten)]
     selection: Selection,
-    /// List the matching ACLs and the warnings, and remove nothing
+    /// List the matching ACLs and the risks, and remove nothing
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -35,36 +36,45 @@ pub(super) async fn run(
             .to_owned());
     }
     let filters = selection.filters();
-    // A principal may be allowed to remove ACLs and denied to list them.
+    let mut risks = Vec::new();
     let known = match selection::describe_all(cluster).await {
-        Err(why) if removal.dry_run => return Err(why),
-        described => described.unwrap_or_default(),
+        Ok(known) => known,
+        Err(why) if removal.dry_run || why.contains(&ErrorCode::SecurityDisabled.name()) => {
+            return Err(why);
+        }
+        // A principal may be allowed to remove ACLs and denied to list them.
+        Err(why) => {
+            risks.push(format!("the removal may widen access, and cannot be checked: {why}"));
+            Vec::new()
+        }
     };
     let (matched, kept): (Vec<Acl>, Vec<Acl>) =
-        known.iter().cloned().partition(|acl| filters.iter().any(|filter| filter.matches(acl)));
-    let risks = risks(cluster, selection, &matched, &kept).await;
+        known.into_iter().partition(|acl| filters.iter().any(|filter| filter.matches(acl)));
+    risks.extend(risks_of(cluster, selection, &matched, &kept).await);
+    let unmatched = filters.iter().filter(|one| !matched.iter().any(|acl| one.matches(acl)));
+    risks.extend(unmatched.filter_map(|filter| missed_target(filter, &kept)));
     if removal.dry_run {
         names::view(&matched).show(format);
-        risks.iter().for_each(|risk| warn(risk));
-        let unmatched = filters.iter().filter(|one| !matched.iter().any(|acl| one.matches(acl)));
-        unmatched.for_each(|filter| warn_of_no_match(filter, &kept));
+    }
+    removal.confirmation.unless_dry_run(removal.dry_run).ask(&risks)?;
+    if removal.dry_run {
         report(&format!("{} ACLs would be removed; nothing was changed", matched.len()));
         return Ok(());
     }
-    removal.confirmation.ask(&risks, false)?;
     let removed = delete(cluster, &filters).await?;
-    for acl in removed.iter().filter(|acl| !acl.allows && !matched.contains(acl)) {
-        warn(&format!("removed {}, which may widen access", names::phrase(acl)));
+    for acl in removed.iter().filter(|acl| !matched.contains(acl)) {
+        remark(&format!("the command removed {}", names::phrase(acl)));
     }
-    let unmatched = filters.iter().filter(|one| !removed.iter().any(|acl| one.matches(acl)));
-    unmatched.for_each(|filter| warn_of_no_match(filter, &kept));
+    for filter in filters.iter().filter(|one| !removed.iter().any(|acl| one.matches(acl))) {
+        remark(&format!("{}; see `weir acl list`", no_match(filter)));
+    }
     print_line(&format!("{} ACLs removed", removed.len()));
     Ok(())
 }
 
-/// The ways in which the removal widens access or rejects the cluster's own nodes. It also warns of
+/// The ways in which the removal widens access or rejects the cluster's own nodes. It also names
 /// each other DENY that goes without being asked for.
-async fn risks(
+async fn risks_of(
     cluster: &mut Cluster,
     selection: &Selection,
     matched: &[Acl],
@@ -80,8 +90,8 @@ async fn risks(
         match access::widening(acl, &before, &after, allows_if_no_acl) {
             Some(risk) => risks.push(risk),
             None if acl.allows || selection.permission == Some(Permission::Deny) => {}
-            None => warn(&format!(
-                "this also removes {}; to keep it, add --permission allow",
+            None => remark(&format!(
+                "the filter also matches {}, which overrides no ALLOW",
                 names::phrase(acl)
             )),
         }
@@ -93,16 +103,31 @@ async fn risks(
     risks
 }
 
-/// Also names an ACL that the operator may have meant, because it applies to the same requests.
-fn warn_of_no_match(filter: &Filter<'_>, kept: &[Acl]) {
+/// The risk of a filter without a match: access stays that the operator probably means to remove.
+fn missed_target(filter: &Filter<'_>, kept: &[Acl]) -> Option<String> {
+    if filter.principal.is_some_and(|principal| !principal.contains(':')) {
+        return Some(format!("{}; write the principal as User:NAME", no_match(filter)));
+    }
     let wider =
         Filter { operation: ANY_NUMBER, principal: None, ..selection::applicable(filter.clone()) };
+    // An ACL of all users is not what the removal of one user's ACLs from all resources means.
+    let is_of_principal = |acl: &Acl| {
+        filter.principal.is_none_or(|one| {
+            acl.principal == one || acl.principal == "User:*" && filter.name.is_some()
+        })
+    };
     let is_similar = |acl: &&Acl| {
         wider.matches(acl)
-            && filter.principal.is_none_or(|one| [one, "User:*"].contains(&&*acl.principal))
+            && is_of_principal(acl)
             && [ANY_NUMBER, acl.operation.number()].contains(&filter.operation)
                 | (acl.operation == Operation::All)
     };
+    let similar = names::phrase(kept.iter().find(is_similar)?);
+    let none = no_match(filter);
+    Some(format!("{none}; {similar} stays, because a filter matches only the same values"))
+}
+
+fn no_match(filter: &Filter<'_>) -> String {
     let named = filter.name.zip(Kind::of(filter.kind));
     let parts = [
         filter.principal.map(str::to_owned),
@@ -112,16 +137,8 @@ fn warn_of_no_match(filter: &Filter<'_>, kept: &[Acl]) {
         filter.host.map(|host| format!("host {host}")),
         (filter.permission != ANY_NUMBER).then(|| "this permission".to_owned()),
     ];
-    let hint = kept.iter().find(is_similar).map_or_else(
-        || "see `weir acl list`".to_owned(),
-        |acl| {
-            format!("{} stays, because a filter matches only the same values", names::phrase(acl))
-        },
-    );
     let parts = Vec::from_iter(parts.into_iter().flatten());
-    let is_untyped = filter.principal.is_some_and(|principal| !principal.contains(':'));
-    let hint = if is_untyped { "write the principal as User:NAME" } else { &hint };
-    warn(&format!("no ACL matches the filter for {}; {hint}", parts.join(", ")));
+    format!("no ACL matches the filter for {}", parts.join(", "))
 }
 
 async fn delete(cluster: &mut Cluster, filters: &[Filter<'_>]) -> Result<Vec<Acl>, String> {

@@ -5,7 +5,7 @@ use super::known::{print_note, registered};
 use super::progress::Progress;
 use super::reassignments::through_outage;
 use crate::failures::{ask_every_broker, format_error, join_failures};
-use crate::view::{Format, View, print_line, warn};
+use crate::view::{Format, View, print_line};
 use clap::Args;
 use client::Cluster;
 use runtime::clock;
@@ -102,7 +102,7 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
                 format!("broker {} is fenced, so its directories are not listed", one.broker_id)
             }))
         }
-        Err(why) => warn(&format!("the list may lack fenced brokers: {why}")),
+        Err(why) => failures.push(format!("the list may lack fenced brokers: {why}")),
     }
     join_failures(failures)
 }

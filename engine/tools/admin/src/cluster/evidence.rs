@@ -3,6 +3,7 @@
 //! A broker's metadata omits the topics that the client may not describe, may be stale, and keeps a
 //! hung broker in its ISRs for some seconds. A verdict from the metadata alone can thus be wrong.
 
+use super::cluster_ids::{self, Clusters};
 use super::disk_checks::{self, Responses};
 use super::hidden_topics;
 use super::known::{partitions_of, registered};
@@ -41,6 +42,7 @@ pub(crate) struct Evidence {
     pub(crate) unreachable: BTreeMap<i32, String>,
     pub(crate) controller: Controller,
     pub(crate) hidden: Vec<HiddenTopic>,
+    pub(super) clusters: Clusters,
 }
 
 /// A connection also fails while its node is stopping or starting, so a failure that came quickly is
@@ -94,14 +96,17 @@ impl Evidence {
         let (mut partitions, address) = (partitions_of(metadata)?, cluster.any_address().await?);
         let link = probes.controller.take().filter(|link| link.address == address);
         let link = link.unwrap_or_else(|| Link::new(&address, cluster.settings()));
-        let (controller, (disks, unreachable)) = runtime::both(
-            probe::controller(probes.controller.insert(link), probes.limit),
+        let ((controller, clusters), (disks, unreachable)) = runtime::both(
+            runtime::both(
+                probe::controller(probes.controller.insert(link), probes.limit),
+                Box::pin(cluster_ids::find(cluster, &mut probes.bootstrap, probes.limit)),
+            ),
             describe_brokers(cluster, &mut probes.brokers, probes.limit, probes.peer_test_age),
         )
         .await;
         disk_checks::remove_offline_replicas(&disks, &mut partitions);
         let hidden = hidden_topics::find(cluster, &disks, &brokers, &partitions).await?;
-        Ok(Self { partitions, brokers, disks, unreachable, controller, hidden })
+        Ok(Self { partitions, brokers, disks, unreachable, controller, hidden, clusters })
     }
 
     /// Fails if a missing permission may hide a replica on a broker for which `is_concerned` holds.
@@ -129,9 +134,12 @@ impl Evidence {
         ))
     }
 
-    /// The controller and the brokers, other than `except`, that have not responded.
-    pub(super) fn unresponsive(&self, except: Option<i32>) -> Reasons {
-        let mut reasons = Reasons::new();
+    /// What has not been seen: a second cluster, or the controller and the brokers, other than
+    /// `except`, that have not responded.
+    pub(super) fn gaps(&self, except: Option<i32>) -> Reasons {
+        let second = cluster_ids::check(&self.clusters);
+        let mut reasons =
+            Reasons::from_iter(second.map(|one| ("bootstrap servers".to_owned(), one.detail())));
         if let Controller::Missing(why) = &self.controller {
             reasons.push(("controllers".to_owned(), format!("the metadata may be stale: {why}")));
         }
@@ -143,10 +151,10 @@ impl Evidence {
         reasons
     }
 
-    /// As `unresponsive`, with the offline log directories. One whose replicas have all been
+    /// As `gaps`, with the offline log directories. One whose replicas have all been
     /// reassigned does not count.
     pub(super) fn faults(&self, except: Option<i32>) -> Reasons {
-        let mut reasons = self.unresponsive(except);
+        let mut reasons = self.gaps(except);
         for (id, response) in self.disks.iter().filter(|(id, _)| Some(**id) != except) {
             let is_unserved = |one: &MetadataPartition| {
                 let is_out = one.leader_id < 0 || !one.isr_nodes.contains(id);

@@ -5,12 +5,11 @@ use super::reassignments::without;
 use crate::offsets::Partition;
 use crate::sizes;
 use crate::units::display_bytes;
-use crate::view::warn;
 use client::Cluster;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
-/// Warns of a broker that gets nearly full. `before` has the current assignments, in the order of
+/// Returns a risk for each broker that gets nearly full, or cannot be checked. `before` has the current assignments, in the order of
 /// `plan`. The reassignments that are `moving` still need their space.
 ///
 /// # Errors
@@ -20,13 +19,12 @@ pub(super) async fn check(
     before: &[PartitionAssignment],
     plan: &[PartitionAssignment],
     moving: &BTreeMap<Partition, [Vec<i32>; 3]>,
-) -> Result<(), String> {
+) -> Result<Vec<String>, String> {
     let pairs = || before.iter().zip(plan);
     if pairs().all(|(old, new)| without(&new.replicas, &old.replicas).is_empty()) {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let (disks, failures) = sizes::disks(cluster).await;
-    failures.iter().for_each(|why| warn(&format!("the free space is not fully checked: {why}")));
     let (mut added, mut removed) = (BTreeMap::<i32, i64>::new(), BTreeMap::<i32, i64>::new());
     for (old, new) in pairs() {
         let id = (old.topic.clone(), old.partition);
@@ -55,6 +53,12 @@ pub(super) async fn check(
                 replicas.iter().map(size_on).max().unwrap_or(0) - size_on(broker);
         }
     }
+    // A shadow is always fenced, and so never describes its directories.
+    let unchecked =
+        added.keys().filter(|id| !disks.contains_key(id) && cluster.address_of(**id).is_some());
+    let mut risks = Vec::from_iter(unchecked.map(|broker| {
+        format!("the free space of broker {broker} is unknown: {}", failures.join("; "))
+    }));
     for (broker, bytes) in added.into_iter().filter(|(_, bytes)| *bytes > 0) {
         let Some(space) = disks.get(&broker).and_then(|one| one.space) else { continue };
         let promised = promised.get(&broker).copied().unwrap_or(0);
@@ -68,8 +72,10 @@ pub(super) async fn check(
         if bytes - removed.get(&broker).unwrap_or(&0) > free {
             return Err(format!("{problem}; free space there, or use `weir cluster balance`"));
         } else if bytes + promised > space.intake_max {
-            warn(&format!("{problem}; a log directory may fill up, which stops all writes to it"));
+            risks.push(format!(
+                "{problem}; a log directory may fill up, which stops all writes to it"
+            ));
         }
     }
-    Ok(())
+    Ok(risks)
 }

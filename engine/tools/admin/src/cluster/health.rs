@@ -3,24 +3,20 @@
 
 use super::balance_checks;
 use super::check::{Check, Outcome};
+use super::cluster_ids;
 use super::disk_checks;
 use super::evidence::Evidence;
 use super::known::{out_of_sync_replicas, under_min_isr};
 use super::node_connections;
 use super::probe::{self, Controller, Probes};
 use super::reassignments::ongoing;
-use crate::failures::join_failures;
-use crate::link::Link;
 use crate::offsets::Partition;
 use crate::view::{Format, View};
-use client::{Cluster, Settings, within};
+use client::{Cluster, within};
 use serde_json::json;
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use wire::messages::{
-    DescribeLogDirsResponse, MetadataPartition, MetadataRequest, MetadataResponse,
-};
+use wire::messages::{DescribeLogDirsResponse, MetadataPartition, MetadataResponse};
 
 type Partitions = BTreeMap<Partition, MetadataPartition>;
 
@@ -48,7 +44,7 @@ pub(super) async fn run(cluster: &mut Cluster, format: Format) -> Result<(), Str
 /// Runs the checks of `weir cluster health` without printing them.
 ///
 /// # Errors
-/// The cluster is not healthy. The text names the failed checks.
+/// The cluster is not healthy, or not known to be. The text names the checks.
 pub async fn check_health(cluster: &mut Cluster) -> Result<(), String> {
     verdict(&health_checks(cluster, probe::limit(cluster.settings())).await?)
 }
@@ -61,47 +57,23 @@ pub async fn check_health(cluster: &mut Cluster) -> Result<(), String> {
 pub async fn health_checks(cluster: &mut Cluster, limit: Duration) -> Result<Vec<Check>, String> {
     let metadata = cluster.metadata(None).await?;
     let mut probes = Probes::within(limit).testing_peers(Duration::ZERO);
-    let (servers, settings) = (
-        Vec::from_iter(cluster.bootstrap_servers().map(str::to_owned)),
-        cluster.settings().clone(),
-    );
-    let (health, of_ids) = runtime::both(
-        Box::pin(Health::gather(cluster, metadata, &mut probes)),
-        Box::pin(cluster_id_check(&servers, &settings, limit)),
-    )
-    .await;
-    Ok(health?.checks().into_iter().chain(of_ids).collect())
-}
-
-/// Fails if the bootstrap servers that respond belong to several clusters.
-async fn cluster_id_check(
-    servers: &[String],
-    settings: &Settings,
-    limit: Duration,
-) -> Option<Check> {
-    let found = RefCell::new(BTreeMap::<String, Vec<&str>>::new());
-    let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-    let ask = async |index: usize| {
-        let (server, mut link) = (&servers[index], Link::new(&servers[index], settings));
-        if let Some(Ok(MetadataResponse { cluster_id: Some(id), .. })) =
-            within(limit, link.request(&request)).await
-        {
-            found.borrow_mut().entry(id).or_default().push(server);
-        }
-    };
-    runtime::all((0..servers.len()).filter(|_| servers.len() > 1).map(&ask).collect()).await;
-    let clusters =
-        found.take().into_iter().map(|(id, at)| format!("cluster {id} at {}", at.join(" and ")));
-    let remedy = "clients with these bootstrap servers write to either cluster; stop the node that does not belong, or correct the list";
-    Check::if_any("cluster-ids", &Vec::from_iter(clusters), remedy)
-        .filter(|check| check.affected > 1)
+    Ok(Box::pin(Health::gather(cluster, metadata, &mut probes)).await?.checks())
 }
 
 fn verdict(checks: &[Check]) -> Result<(), String> {
-    let failed = checks.iter().filter(|check| check.status() == "failed").map(|check| check.name);
-    let failed = Vec::from_iter(failed);
-    let summary = format!("the cluster is not healthy; failed checks: {}", failed.join(", "));
-    join_failures(Vec::from_iter((!failed.is_empty()).then_some(summary)))
+    let names = |status| {
+        let found = checks.iter().filter(|check| check.status() == status);
+        Vec::from_iter(found.map(|check| check.name)).join(", ")
+    };
+    match (names("failed"), names("unknown")) {
+        (failed, _) if !failed.is_empty() => {
+            Err(format!("the cluster is not healthy; failed checks: {failed}"))
+        }
+        (_, unknown) if !unknown.is_empty() => {
+            Err(format!("the cluster's health is unknown; incomplete checks: {unknown}"))
+        }
+        _ => Ok(()),
+    }
 }
 
 impl Health {
@@ -168,6 +140,7 @@ impl Health {
             Check::if_any("hidden-topics", &hidden, remedy)
                 .map(|one| one.at_most(Outcome::Blocked)),
         );
+        checks.extend(cluster_ids::check(&self.evidence.clusters));
         checks
     }
 

@@ -4,7 +4,7 @@ use crate::config;
 use crate::failures;
 use crate::failures::format_error;
 use crate::offsets::Partition;
-use crate::view::warn;
+use crate::view::remark;
 use client::{Cluster, isr};
 use model::ErrorCode;
 use model::text::printable;
@@ -121,7 +121,7 @@ pub(super) async fn quorum(
     let failure = |error: ErrorCode| format_error("cannot describe the quorum", error.code(), None);
     match describe_quorum(cluster).await?.transpose() {
         Err(error @ ErrorCode::ClusterAuthorizationFailed) => {
-            warn(&failure(error));
+            remark(&failure(error));
             Ok(None)
         }
         other => other.map_err(failure),

@@ -3,6 +3,7 @@
 pub(crate) mod balance;
 mod balance_checks;
 pub(crate) mod check;
+mod cluster_ids;
 mod controllers;
 mod directories;
 pub(crate) mod disk_checks;
@@ -11,6 +12,7 @@ mod evidence;
 mod free_space;
 pub(crate) mod health;
 mod hidden_topics;
+mod interruptions;
 pub(crate) mod known;
 mod node_connections;
 mod plan_dirs;
@@ -27,7 +29,7 @@ use self::known::under_min_isr;
 use self::known::{all_partitions, out_of_sync_replicas, quorum, registered};
 use super::failures::{format_error, join_failures};
 use super::sizes;
-use super::view::{Format, View, print_line, warn};
+use super::view::{Format, View, print_line, remark};
 use clap::{Args, Subcommand};
 use client::Cluster;
 use serde_json::{Value, json};
@@ -39,7 +41,7 @@ use wire::messages::{
 #[derive(Subcommand)]
 pub(crate) enum Verb {
     /// Check the controller, the brokers, their disks and all partitions; exits with code 1 if a
-    /// check fails
+    /// check fails or is incomplete
     Health,
     /// Show the cluster id, controllers, feature levels and partition health
     Describe,
@@ -74,15 +76,9 @@ pub(crate) enum Verb {
     Directories,
     /// Move partitions between the log directories of a running broker
     Move(directories::Move),
-    /// Check that a node is safe to restart: the other replicas are in sync and the quorum keeps
+    /// Check that a node is safe to restart: every partition stays writable and the quorum keeps
     /// its majority; exits with code 1 otherwise
-    RestartCheck {
-        /// The node.id of the broker or controller
-        node: i32,
-        /// Wait until the restart is safe
-        #[arg(long)]
-        wait: bool,
-    },
+    RestartCheck(restart::RestartCheck),
     /// Unregister a decommissioned broker
     Unregister {
         /// The broker's node.id
@@ -131,9 +127,10 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
         return dispatch(cluster, verb, format).await;
     }
     let (address, settings) = (cluster.any_address().await?, cluster.settings().clone());
-    runtime::both(dispatch(cluster, verb, format), probe::warn_if_stale(&address, &settings))
-        .await
-        .0
+    let (listed, current) =
+        runtime::both(dispatch(cluster, verb, format), probe::check_current(&address, &settings))
+            .await;
+    join_failures(listed.err().into_iter().chain(current.err()).collect())
 }
 
 async fn dispatch(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
@@ -149,7 +146,7 @@ async fn dispatch(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(
         Verb::Reassign(verb) => reassign::run(cluster, verb, format).await,
         Verb::Directories => directories::list(cluster, format).await,
         Verb::Move(requested) => requested.run(cluster).await,
-        Verb::RestartCheck { node, wait } => restart::check(cluster, node, wait, format).await,
+        Verb::RestartCheck(requested) => requested.run(cluster, format).await,
         Verb::Unregister { broker } => unregister(cluster, broker).await,
         Verb::ElectLeaders { topics, unclean, .. } => {
             elections::elect(cluster, topics, unclean).await
@@ -231,7 +228,7 @@ async fn brokers(cluster: &mut Cluster, format: Format) -> Result<(), String> {
     if let Some((topic, _)) =
         sizes.values().flat_map(|one| one.keys()).find(|id| !all.contains_key(id))
     {
-        warn(&format!(
+        remark(&format!(
             "the counts omit topics that are new or hidden by the ACLs, such as {topic}"
         ));
     }
@@ -249,7 +246,7 @@ async fn partitions(
     if is_filtered && topics.is_empty() {
         let evidence = Evidence::gather(cluster).await?;
         gaps = match evidence.check_permissions(|_| true) {
-            Ok(()) => sentences(evidence.unresponsive(None)),
+            Ok(()) => sentences(evidence.gaps(None)),
             Err(why) => vec![why],
         };
         all = evidence.partitions;
@@ -279,13 +276,7 @@ async fn partitions(
         ]);
     }
     view.show(format);
-    let gaps = gaps.iter().map(|why| format!("the list may be incomplete: {why}"));
-    // An empty list of offline partitions is the condition for replacing a disk.
-    if only.offline && !all.values().any(is_shown) {
-        return join_failures(gaps.collect());
-    }
-    gaps.for_each(|gap| warn(&gap));
-    Ok(())
+    join_failures(gaps.iter().map(|why| format!("the list may be incomplete: {why}")).collect())
 }
 
 async fn unregister(cluster: &mut Cluster, broker_id: i32) -> Result<(), String> {

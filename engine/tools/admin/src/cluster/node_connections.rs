@@ -116,6 +116,11 @@ pub(super) fn against_restart(
         (ends(link), format!("a new connection fails: {}; {}{hint}", link.error, remedy(link)))
     };
     let mut reasons = Vec::from_iter(failures(responses).filter(counts).map(reason));
+    // The restart of such a voter is how its corrected configuration takes effect.
+    let founding = founding_voters(responses);
+    if !founding.contains(&format!("controller {node}")) {
+        reasons.extend(founding.into_iter().map(|voter| (voter, NAME_THE_OTHERS.to_owned())));
+    }
     if let Some(why) = tls_failures(responses).get(&node) {
         let why = format!("a restart would load a TLS file that it refuses: {why}");
         reasons.push((format!("node {node}"), why));
@@ -143,6 +148,14 @@ mod tests {
             (id, Ok(DescribeLogDirsResponse { connections, ..Default::default() }))
         };
         (1..=3).map(response).collect()
+    }
+
+    #[test]
+    fn only_the_voter_that_names_no_other_controller_may_restart() {
+        let mut all = responses(|_, _| None);
+        let links = all.values_mut().flatten().flat_map(|one| &mut one.connections);
+        links.for_each(|link| link.names_no_controller = link.to_id == 1);
+        assert_eq!([1, 2].map(|node| against_restart(&all, node, false).len()), [0, 1]);
     }
 
     #[test]

@@ -6,7 +6,6 @@
 
 use super::known::lagging_voters;
 use crate::link::Link;
-use crate::view::warn;
 use client::{Settings, within};
 use model::ErrorCode;
 use std::collections::BTreeMap;
@@ -38,11 +37,19 @@ pub(crate) struct Probes {
     pub(super) controller: Option<Link>,
     /// The connection to each broker, by address.
     pub(crate) brokers: BTreeMap<String, Link>,
+    /// The connection to each bootstrap server.
+    pub(super) bootstrap: Vec<Link>,
 }
 
 impl Probes {
     pub(crate) fn within(limit: Duration) -> Self {
-        Self { limit, peer_test_age: None, controller: None, brokers: BTreeMap::new() }
+        Self {
+            limit,
+            peer_test_age: None,
+            controller: None,
+            brokers: BTreeMap::new(),
+            bootstrap: Vec::new(),
+        }
     }
 
     /// Makes the brokers test new connections to the other nodes, unless a test that is younger than
@@ -88,13 +95,12 @@ async fn query_controller(link: &mut Link) -> Result<Controller, String> {
     }
 }
 
-/// Prints a warning if the broker at `address` reaches no controller.
-pub(super) async fn warn_if_stale(address: &str, settings: &Settings) {
-    if let Controller::Missing(why) =
-        controller(&mut Link::new(address, settings), limit(settings)).await
-    {
-        warn(&format!(
+/// Fails if the broker at `address` reaches no controller.
+pub(super) async fn check_current(address: &str, settings: &Settings) -> Result<(), String> {
+    match controller(&mut Link::new(address, settings), limit(settings)).await {
+        Controller::Missing(why) => Err(format!(
             "the metadata of broker {address} may be stale: {why}; run `weir cluster health`"
-        ));
+        )),
+        Controller::Active { .. } | Controller::Denied => Ok(()),
     }
 }

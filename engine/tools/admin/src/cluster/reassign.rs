@@ -13,6 +13,7 @@ use super::reassignments::{
     through_outage, wait_for_reassignments, without,
 };
 use super::throttle;
+use crate::confirm::Confirmation;
 use crate::failures::join_failures;
 use crate::offsets::Partition;
 use crate::units;
@@ -39,6 +40,8 @@ pub(crate) enum Verb {
         /// Write the plan to this file (default: standard output)
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// Start the reassignments of a plan; the partitions stay available
     Execute {
@@ -51,6 +54,8 @@ pub(crate) enum Verb {
         /// removes the throttle
         #[arg(long, value_name = "BYTES/S", value_parser = units::rate)]
         throttle: Option<u64>,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// Show reassignments in progress, check a plan, and remove its throttle once it is complete
     Verify {
@@ -72,8 +77,9 @@ pub(crate) struct Which {
 
 pub(super) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
     match verb {
-        Verb::Plan { brokers, topic, factor, out } => {
-            let plan = Plan::from(plan_for_brokers(cluster, &brokers, &topic, factor).await?);
+        Verb::Plan { brokers, topic, factor, out, confirmation } => {
+            let planned = plan_for_brokers(cluster, &brokers, &topic, factor, confirmation);
+            let plan = Plan::from(planned.await?);
             match out {
                 Some(path) => plan.write(&path),
                 None => {
@@ -82,8 +88,10 @@ pub(super) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
                 }
             }
         }
-        Verb::Execute { plan, undo, throttle } => {
-            let done = execute(cluster, &Plan::read(&plan)?, undo.as_deref(), throttle).await?;
+        Verb::Execute { plan, undo, throttle, confirmation } => {
+            let done =
+                execute(cluster, &Plan::read(&plan)?, undo.as_deref(), throttle, confirmation)
+                    .await?;
             print_line(&format!(
                 "{done} partitions are being reassigned; see `weir cluster reassign verify {}`",
                 plan.display()
@@ -101,11 +109,12 @@ pub(super) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
     }
 }
 
-pub(super) async fn execute(
+async fn execute(
     cluster: &mut Cluster,
     Plan { partitions: plan, log_dirs }: &Plan,
     undo: Option<&Path>,
     rate: Option<u64>,
+    confirmation: Confirmation,
 ) -> Result<usize, String> {
     let topics: BTreeSet<&String> = plan.iter().map(|one| &one.topic).collect();
     let topics: Vec<String> = topics.into_iter().cloned().collect();
@@ -139,11 +148,10 @@ pub(super) async fn execute(
         };
         before.push(PartitionAssignment { replicas, ..one.clone() });
     }
-    let dirs_before = match free_space::check(cluster, &before, plan, &moving).await {
-        Ok(()) => plan_dirs::check(cluster, log_dirs).await,
-        Err(why) => Err(why),
-    };
-    let dirs_before = dirs_before.map_err(|why| format!("{why}; no reassignment was started"))?;
+    let unstarted = |why| format!("{why}; no reassignment was started");
+    let risks = free_space::check(cluster, &before, plan, &moving).await.map_err(unstarted)?;
+    let dirs_before = plan_dirs::check(cluster, log_dirs).await.map_err(unstarted)?;
+    confirmation.ask(&risks)?;
     if let Some(path) = undo {
         Plan { partitions: before.clone(), log_dirs: dirs_before }.write_undo(path)?;
     }

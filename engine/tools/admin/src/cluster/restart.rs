@@ -1,20 +1,21 @@
 //! The `weir cluster restart-check` command, which checks that the ISRs and the controller quorum
 //! can tolerate the restart of a node, and that the nodes can connect to each other again.
 
-use super::evidence::{Evidence, Reasons};
+use super::evidence::{Evidence, Reasons, sentences};
 use super::known::{
-    CURRENT_WITHIN_MS, describe_quorum, effective_min_isr, min_isr_by_topic, now_ms,
-    out_of_sync_replicas, print_note, registered,
+    CURRENT_WITHIN_MS, describe_quorum, now_ms, out_of_sync_replicas, print_note, registered,
 };
-use super::{node_connections, reassignments};
+use super::{interruptions, node_connections, reassignments};
+use crate::confirm::Question;
 use crate::failures::join_failures;
 use crate::offsets::Partition;
-use crate::view::{Format, View, print_line};
+use crate::view::{Format, View, print_line, remark};
+use clap::Args;
 use client::Cluster;
 use model::DirectoryId;
 use runtime::timer;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use wire::messages::{DescribedQuorumPartition, MetadataPartition, QuorumReplica};
 
@@ -135,121 +136,128 @@ async fn poll_voters<T>(
     Ok(reasons)
 }
 
-/// Warns of the partitions that go offline or fall below `min.insync.replicas` during the restart
-/// even if all replicas are in sync.
-async fn warn_of_interruptions(
-    cluster: &mut Cluster,
-    node: i32,
-    all: &BTreeMap<Partition, MetadataPartition>,
-) -> Result<(), String> {
-    let own: Vec<_> = all.iter().filter(|(_, one)| one.replica_nodes.contains(&node)).collect();
-    let min = min_isr_by_topic(cluster, own.iter().map(|(id, _)| *id)).await?;
-    let alone = own.iter().filter(|(_, one)| one.replica_nodes.len() == 1).count();
-    let is_strict = |(id, one): &&(&Partition, &MetadataPartition)| {
-        one.replica_nodes.len() > 1 && effective_min_isr(&min, id, one) == one.replica_nodes.len()
-    };
-    let strict = own.iter().filter(is_strict).count();
-    if alone > 0 {
-        print_note(&format!(
-            "{alone} partitions have no other replica and will be offline during the restart"
-        ));
-    }
-    if strict > 0 {
-        print_note(&format!(
-            "{strict} partitions will fall below min.insync.replicas and reject acks=all during \
-             the restart"
-        ));
-    }
-    Ok(())
-}
-
-/// `unreachable` says why the node did not respond.
-fn print_caveats(node: i32, unreachable: Option<&String>, lacks_majority: bool) {
-    if let Some(why) = unreachable {
-        print_note(&format!("node {node} did not respond, so it could not check itself: {why}"));
-    }
-    if lacks_majority {
-        print_note(
-            "the quorum will have no majority during the restart, so cluster metadata cannot change",
-        );
-    }
-}
-
 fn show(reasons: &Reasons, format: Format) {
     let mut view = View::new(&["RESOURCE", "REASON"]);
     reasons.iter().for_each(|(what, why)| view.row(vec![json!(what), json!(why)]));
     view.show(format);
 }
 
-/// Reports whether `node` is safe to restart. With `wait`, it polls until the restart is safe.
-///
-/// # Errors
-/// The restart is not safe, the node does not exist, or a request fails.
-pub(super) async fn check(
-    cluster: &mut Cluster,
+#[derive(Args, Clone, Copy)]
+pub(crate) struct RestartCheck {
+    /// The node.id of the broker or controller
     node: i32,
+    /// Wait until the restart is safe
+    #[arg(long)]
     wait: bool,
-    format: Format,
-) -> Result<(), String> {
-    let mut fewest_reasons = usize::MAX;
-    loop {
-        let (_, brokers) = registered(cluster).await?;
-        let described = describe_quorum(cluster).await?.transpose();
-        let controllers = described.clone().ok().flatten();
-        let voters =
-            controllers.iter().flat_map(|all| all.current_voters.iter().chain(&all.observers));
-        let is_known = brokers.iter().map(|broker| broker.broker_id);
-        if described.is_ok()
-            && !is_known.chain(voters.map(|one| one.replica_id)).any(|id| id == node)
-        {
-            return Err(format!("node {node} does not exist"));
+    /// Pass although partitions are offline, or would be offline or reject writes during the restart
+    #[arg(long)]
+    allow_downtime: bool,
+}
+
+/// What one look at the cluster has found.
+struct Findings {
+    /// The reasons that no flag overrides.
+    dangers: Reasons,
+    /// The partitions that are offline already, which may be temporary.
+    offline: Reasons,
+    /// The outages that the restart would cause, which no wait removes.
+    interruptions: Reasons,
+    /// The facts that accompany a pass.
+    remarks: Vec<String>,
+}
+
+async fn examine(cluster: &mut Cluster, node: i32) -> Result<Findings, String> {
+    let (_, brokers) = registered(cluster).await?;
+    let described = describe_quorum(cluster).await?.transpose();
+    let controllers = described.clone().ok().flatten();
+    let voters = controllers.iter().flat_map(|all| all.current_voters.iter().chain(&all.observers));
+    let is_known = brokers.iter().map(|broker| broker.broker_id);
+    if described.is_ok() && !is_known.chain(voters.map(|one| one.replica_id)).any(|id| id == node) {
+        return Err(format!("node {node} does not exist"));
+    }
+    let of_controllers = match &described {
+        Ok(Some(first)) => {
+            poll_voters(cluster, first, |now| controllers_at_risk(node, first, now)).await?
         }
-        let of_controllers = match &described {
-            Ok(Some(first)) => {
-                poll_voters(cluster, first, |now| controllers_at_risk(node, first, now)).await?
+        Ok(None) => Vec::new(),
+        Err(_) => vec![("controllers".to_owned(), "no controller describes the quorum".to_owned())],
+    };
+    let evidence = Evidence::with_peer_tests(cluster).await?;
+    evidence.check_permissions(|id| id == node)?;
+    let (faults, mut all) = (evidence.faults(Some(node)), evidence.partitions);
+    // Ignore shadow replicas, which are never in the ISR. If the controller cannot list them,
+    // all replicas are counted.
+    for (id, shadows) in reassignments::shadow_replicas(cluster, &brokers).await.unwrap_or_default()
+    {
+        all.entry(id).and_modify(|one| one.replica_nodes.retain(|id| !shadows.contains(id)));
+    }
+    let is_degraded = all.values().any(|one| out_of_sync_replicas(one).contains(&node));
+    let of_connections = node_connections::against_restart(&evidence.disks, node, is_degraded);
+    let dangers = [of_connections, faults, partitions_at_risk(node, &all), of_controllers].concat();
+    let needs_node = controllers.as_ref().is_some_and(|all| is_required_for_majority(node, all));
+    let mut nodes = BTreeSet::from_iter(evidence.disks.keys().copied());
+    nodes.extend(controllers.iter().flat_map(|all| &all.current_voters).map(|one| one.replica_id));
+    let unreachable = evidence.unreachable.get(&node);
+    let mut remarks =
+        Vec::from_iter(unreachable.map(|why| {
+            format!("node {node} did not respond, so it could not check itself: {why}")
+        }));
+    let mut interruptions = Reasons::new();
+    if nodes == BTreeSet::from([node]) {
+        remarks.push(format!("node {node} is the only node, so clients wait for its restart"));
+    } else if dangers.is_empty() {
+        interruptions = interruptions::of_restart(cluster, (node, needs_node), &all).await?;
+        let frozen =
+            "the quorum has no majority during the restart, so changes of metadata wait for it";
+        remarks.extend(needs_node.then(|| frozen.to_owned()));
+    }
+    Ok(Findings { dangers, offline: interruptions::offline(&all), interruptions, remarks })
+}
+
+impl RestartCheck {
+    /// Reports whether the node is safe to restart. With `--wait`, it polls until that is so, or
+    /// until only reasons remain that no wait removes.
+    ///
+    /// # Errors
+    /// The restart is not safe, the node does not exist, or a request fails.
+    pub(super) async fn run(self, cluster: &mut Cluster, format: Format) -> Result<(), String> {
+        let (node, mut fewest_reasons) = (self.node, usize::MAX);
+        loop {
+            let Findings { dangers, offline, interruptions, remarks } =
+                examine(cluster, node).await?;
+            let is_permanent = !interruptions.is_empty() && !self.allow_downtime;
+            let (is_dangerous, mut downtime) =
+                (!dangers.is_empty(), [interruptions, offline].concat());
+            if self.allow_downtime && !is_dangerous {
+                Question::new(true).ask(&sentences(std::mem::take(&mut downtime)))?;
             }
-            Ok(None) => Vec::new(),
-            Err(_) => {
-                vec![("controllers".to_owned(), "no controller describes the quorum".to_owned())]
+            downtime.retain(|_| !self.allow_downtime);
+            let reasons = [dangers, downtime].concat();
+            let Some((what, why)) = reasons.first() else {
+                remarks.iter().for_each(|fact| remark(fact));
+                match format {
+                    Format::Table => print_line(&format!("node {node} may be restarted")),
+                    Format::Json => show(&reasons, format),
+                }
+                return Ok(());
+            };
+            let flag =
+                if is_dangerous { "" } else { "; to accept the downtime, add --allow-downtime" };
+            if !self.wait || is_permanent {
+                show(&reasons, format);
+                return Err(format!(
+                    "node {node} may not be restarted now: {} reasons{flag}",
+                    reasons.len()
+                ));
             }
-        };
-        let evidence = Evidence::with_peer_tests(cluster).await?;
-        evidence.check_permissions(|id| id == node)?;
-        let (faults, mut all) = (evidence.faults(Some(node)), evidence.partitions);
-        // Ignore shadow replicas, which are never in the ISR. If the controller cannot list them,
-        // all replicas are counted.
-        for (id, shadows) in
-            reassignments::shadow_replicas(cluster, &brokers).await.unwrap_or_default()
-        {
-            all.entry(id).and_modify(|one| one.replica_nodes.retain(|id| !shadows.contains(id)));
-        }
-        let is_degraded = all.values().any(|one| out_of_sync_replicas(one).contains(&node));
-        let of_connections = node_connections::against_restart(&evidence.disks, node, is_degraded);
-        let reasons =
-            [of_connections, faults, partitions_at_risk(node, &all), of_controllers].concat();
-        if reasons.is_empty() {
-            warn_of_interruptions(cluster, node, &all).await?;
-            let lacks_majority =
-                controllers.is_some_and(|all| is_required_for_majority(node, &all));
-            print_caveats(node, evidence.unreachable.get(&node), lacks_majority);
-            match format {
-                Format::Table => print_line(&format!("node {node} may be restarted")),
-                Format::Json => show(&reasons, format),
+            if reasons.len() < fewest_reasons {
+                fewest_reasons = reasons.len();
+                print_note(&format!(
+                    "waiting for {fewest_reasons} conditions to clear, such as {what}: {why}{flag}"
+                ));
             }
-            return Ok(());
+            timer::sleep(POLL_INTERVAL).await;
         }
-        if !wait {
-            show(&reasons, format);
-            return Err(format!("node {node} may not be restarted now: {} reasons", reasons.len()));
-        }
-        if reasons.len() < fewest_reasons {
-            fewest_reasons = reasons.len();
-            let (what, why) = &reasons[0];
-            print_note(&format!(
-                "waiting for {fewest_reasons} conditions to clear, such as {what}: {why}"
-            ));
-        }
-        timer::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -10,9 +10,10 @@ pub(crate) use requests::{DescribeError, Quota, describe};
 
 use self::entity::{Entity, EntityFlags};
 use self::kind::{Kind, json_value, with_unit};
+use super::confirm::Confirmation;
 use super::flags::DryRun;
 use super::nearest_name::nearest;
-use super::view::{Format, View, print_json, print_line, warn};
+use super::view::{Format, View, print_json, print_line, remark};
 use clap::Subcommand;
 use client::Cluster;
 use serde_json::{Value, json};
@@ -51,6 +52,8 @@ pub(crate) enum Verb {
         quotas: Vec<(Kind, f64)>,
         #[command(flatten)]
         dry_run: DryRun,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// Delete quotas of an entity, so that the next matching entity applies
     Delete {
@@ -114,16 +117,13 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             let ip = ip.map(|ip| ip.to_string());
             let client = Entity::named(user.as_deref(), client_id.as_deref(), None);
             let clients = [client, Entity::named(None, None, ip.as_deref())];
-            warn_of_prefix(&clients[0]);
+            principal_prefix(&clients[0]).iter().for_each(|fact| remark(fact));
             effective(&describe(cluster).await?, &clients, format);
         }
-        Verb::Set { entity, quotas, dry_run: DryRun { dry_run } } => {
+        Verb::Set { entity, quotas, dry_run: DryRun { dry_run }, confirmation } => {
             let mut entity = entity.entity();
-            warn_of_prefix(&entity);
-            // The distinguished name of a wildcard certificate contains a * of its own.
-            if entity.names().contains('*') && !entity.names().contains("=*.") {
-                warn("* is not a wildcard in a quota; use --default-user or --default-client-id");
-            }
+            let risks = [principal_prefix(&entity), wildcard(&entity)].into_iter().flatten();
+            confirmation.unless_dry_run(dry_run).ask(&Vec::from_iter(risks))?;
             if entity.ip_name().is_some() {
                 // Another spelling of the address would create a second entity.
                 let mut stored = describe(cluster).await?.into_iter().map(|quota| quota.entity);
@@ -148,10 +148,17 @@ fn note(dry_run: bool) -> &'static str {
 }
 
 /// ACLs name a principal as `User:alice`, but a quota with that name never matches alice.
-fn warn_of_prefix(entity: &Entity) {
-    if let Some(name) = entity.user_name().and_then(|name| name.strip_prefix("User:")) {
-        warn(&format!("quotas name users without the prefix User:; did you mean --user {name}?"));
-    }
+fn principal_prefix(entity: &Entity) -> Option<String> {
+    let name = entity.user_name()?.strip_prefix("User:")?;
+    Some(format!("quotas name users without the prefix User:; did you mean --user {name}?"))
+}
+
+/// The distinguished name of a wildcard certificate contains a * of its own.
+fn wildcard(entity: &Entity) -> Option<String> {
+    let names = entity.names();
+    (names.contains('*') && !names.contains("=*.")).then(|| {
+        "* is not a wildcard in a quota; use --default-user or --default-client-id".to_owned()
+    })
 }
 
 /// The entity with quotas that a misspelled one without any may stand for.
@@ -187,7 +194,7 @@ async fn delete(
             let remedy = suggestion.as_deref().unwrap_or("see `weir quota list`");
             return Err(format!("{entity}: no {what} is set; {remedy}"));
         }
-        suggestion.iter().for_each(|text| warn(&format!("{entity} has no quotas; {text}")));
+        suggestion.iter().for_each(|text| remark(&format!("{entity} has no quotas; {text}")));
         print_line(&format!("{entity}: no {what} is set"));
     }
     for quotas in found.chunk_by(|a, b| a.entity == b.entity) {

@@ -10,7 +10,7 @@ use super::source::Source;
 use super::topic_identity::TopicIdentity;
 use super::topic_lookup::brokers_for;
 use crate::failures::{THROTTLED, report};
-use crate::view::warn;
+use crate::view::remark;
 use client::{
     Cluster, ConsumedRecord, GroupMember, PartitionRecords, Settings, TopicReader, within,
 };
@@ -28,8 +28,8 @@ const TICK: Duration = Duration::from_secs(1);
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 /// Output is handed to the printer at this size, because deserialized records can be very large.
 const CHUNK_BYTES: usize = 4 << 20;
-/// The number of different deserialization failures that get a warning.
-const WARNINGS_MAX: usize = 20;
+/// The number of different deserialization failures that are reported.
+const REPORTS_MAX: usize = 20;
 const COMMIT_REJECTED: &str = "the group rebalanced before the last offsets were committed, so \
                                those records will be delivered again";
 
@@ -41,15 +41,14 @@ struct Consumer {
     printer: Printer,
     layout: Layout,
     registry: Option<Rc<Registry>>,
-    /// The deserialization failures that have had their warning.
-    warned: BTreeSet<String>,
-    /// Whether JSON output still has to warn of a record without a timestamp.
-    checks_timestamps: bool,
+    /// The kinds of deserialization failures that have been reported.
+    reported: BTreeSet<String>,
+    /// The number of keys and values that were printed as raw bytes because of such a failure.
+    undecoded: u64,
     /// The number of records that `--count` still allows.
     remaining: u64,
     /// The printed offset that a partition reaches when the printer finishes.
     printing: Option<(Place, i64)>,
-    is_output_closed: bool,
     commit_at: Nanos,
     discover_at: Nanos,
 }
@@ -119,13 +118,12 @@ impl Consumer {
             sources,
             member: flags.group.as_ref().map(|id| GroupMember::new(cluster, id, &flags.topics)),
             printer: Printer::new()?,
-            checks_timestamps: layout.is_json(),
             layout,
             registry: registry.map(Rc::new),
-            warned: BTreeSet::new(),
+            reported: BTreeSet::new(),
+            undecoded: 0,
             remaining: flags.count.unwrap_or(u64::MAX),
             printing: None,
-            is_output_closed: false,
             commit_at: clock::now() + TICK,
             discover_at: clock::now() + DISCOVERY_INTERVAL,
             flags,
@@ -145,6 +143,7 @@ impl Consumer {
             self.discover_partitions().await?;
             for source in &mut self.sources {
                 source.stop_following_if_due().await?;
+                source.check_progress()?;
             }
             if self.is_complete() {
                 return Ok(());
@@ -160,6 +159,8 @@ impl Consumer {
                     self.sources[index].reset(fetched.partition).await?;
                 } else if !self.print(index, &fetched).await? || self.remaining == 0 {
                     return Ok(());
+                } else {
+                    self.sources[index].end_if_blocked(&fetched).await?;
                 }
             }
         }
@@ -197,14 +198,7 @@ impl Consumer {
         let records = &fetched.records[..self.remaining.min(before_end as u64) as usize];
         for (at, record) in records.iter().enumerate() {
             let decoded = ahead.next(&decoder, records[at..].iter()).await;
-            self.warn_of_failures((topic, partition), record, &decoded);
-            if record.timestamp_ms < 0 && std::mem::take(&mut self.checks_timestamps) {
-                warn(&format!(
-                    "the record at offset {} of {topic}-{partition} has no timestamp, or one before \
-                     1970; a restore gives all such records the current time",
-                    record.offset
-                ));
-            }
+            self.report_failures((topic, partition), record, &decoded);
             self.layout.put_record(&mut out, (topic, partition), record, &decoded);
             self.remaining -= 1;
             let after = record.offset.saturating_add(1);
@@ -223,15 +217,11 @@ impl Consumer {
                 flush_at = clock::now() + TICK;
             }
         }
-        let is_written = self.flush(out, (index, partition), next).await?;
-        if let Some(uncommitted) = self.sources[index].uncommitted.as_mut().filter(|_| is_written) {
-            uncommitted.observe(fetched, records);
-        }
-        Ok(is_written)
+        self.flush(out, (index, partition), next).await
     }
 
-    /// Warns of the first deserialization failure of each kind.
-    fn warn_of_failures(
+    /// Counts the deserialization failures of a record, and reports the first of each kind.
+    fn report_failures(
         &mut self,
         (topic, partition): (&str, i32),
         record: &ConsumedRecord,
@@ -243,15 +233,16 @@ impl Consumer {
             let may_be_long = part == "key"
                 && self.flags.key_deserializer == Deserializer::Auto
                 && record.key.as_ref().is_some_and(|key| key.len() == 8);
+            self.undecoded += u64::from(!may_be_long);
             let kind = if may_be_long { "long".to_owned() } else { format!("{part} {why}") };
-            if self.warned.len() < WARNINGS_MAX && self.warned.insert(kind) {
-                let rest = match self.warned.len() {
-                    WARNINGS_MAX => "; only --format json reports further failures",
+            if self.reported.len() < REPORTS_MAX && self.reported.insert(kind) {
+                let rest = match self.reported.len() {
+                    REPORTS_MAX => "; only --format json reports further failures",
                     _ if may_be_long => "; if the keys are numbers, add --key-deserializer long",
                     _ => "",
                 };
                 let offset = record.offset;
-                warn(&format!(
+                report(&format!(
                     "the {part} at offset {offset} of {topic}-{partition}, and any with the same \
                      failure, is printed as raw bytes: {why}{rest}"
                 ));
@@ -284,7 +275,6 @@ impl Consumer {
         if let Some(((index, partition), next)) = self.printing.take().filter(|_| is_written) {
             self.sources[index].printed.insert(partition, next);
         }
-        self.is_output_closed |= !is_written;
         Some(is_written)
     }
 
@@ -304,7 +294,7 @@ impl Consumer {
         let Some(member) = &mut self.member else { return Ok(()) };
         member.heartbeat().await?;
         if (member.must_join() || clock::now() >= self.commit_at) && !self.commit().await? {
-            warn(COMMIT_REJECTED);
+            remark(COMMIT_REJECTED);
         }
         let Some(member) = self.member.as_mut().filter(|member| member.must_join()) else {
             return Ok(());
@@ -312,7 +302,7 @@ impl Consumer {
         self.sources.iter_mut().for_each(Source::revoke);
         let assigned = member.join().await?;
         if assigned.is_empty() {
-            warn("the group assigned all partitions to other members");
+            remark("the group assigned all partitions to other members");
         }
         for source in &mut self.sources {
             let Some(partitions) = assigned.get(&source.topic) else { continue };
@@ -351,9 +341,15 @@ impl Consumer {
         if let Some(member) = &mut self.member {
             member.leave().await;
         }
-        for source in self.sources.iter_mut().filter(|_| !self.is_output_closed) {
-            source.warn_of_transactions().await;
+        if !committed? {
+            return Err(COMMIT_REJECTED.to_owned());
         }
-        if committed? { Ok(()) } else { Err(COMMIT_REJECTED.to_owned()) }
+        match self.undecoded {
+            0 => Ok(()),
+            count => Err(format!(
+                "{count} keys or values were not deserialized; to print them as they are, add \
+                 --key-deserializer bytes or --value-deserializer bytes"
+            )),
+        }
     }
 }

@@ -27,10 +27,6 @@ impl Layout {
         Self { template, is_terminal, shows_null: flags.show_null }
     }
 
-    pub(super) fn is_json(&self) -> bool {
-        self.template.is_none()
-    }
-
     /// Appends one record to `out`.
     pub(super) fn put_record(
         &self,

@@ -2,6 +2,7 @@
 
 use super::decoding::{RegistryFlag, deserializer};
 use super::template::Template;
+use crate::confirm::Confirmation;
 use crate::flags::pair;
 use crate::units;
 use crate::view::Format;
@@ -45,12 +46,17 @@ pub(crate) struct ProduceFlags {
     /// Ignore the partition field of JSON input, and select partitions by key
     #[arg(long, conflicts_with = "partition")]
     pub(super) repartition: bool,
-    /// Acknowledgements to wait for; only `all` rules out duplicates from retries
-    #[arg(long, default_value = "all", allow_negative_numbers = true, value_parser = acks())]
-    pub(super) acks: Acks,
-    /// Compression codec
-    #[arg(long, short = 'z', value_name = "CODEC", default_value = "none", value_parser = codec())]
-    pub(super) compression: Compression,
+    /// Acknowledgements to wait for; only `all` rules out duplicates from retries (default: all)
+    #[arg(long, allow_negative_numbers = true, value_parser = acks())]
+    pub(super) acks: Option<Acks>,
+    /// Compression codec (default: none)
+    #[arg(long, short = 'z', value_name = "CODEC", value_parser = codec())]
+    pub(super) compression: Option<Compression>,
+    #[command(flatten)]
+    pub(super) confirmation: Confirmation,
+    /// The client properties forbid the creation of a missing topic.
+    #[arg(skip)]
+    pub(super) needs_topic: bool,
 }
 
 #[derive(Args, Clone)]
@@ -97,9 +103,12 @@ pub(crate) struct ConsumeFlags {
     /// Join this consumer group, share the partitions with its members, and commit what is printed
     #[arg(long, short, conflicts_with_all = ["partition", "offset", "from_time"])]
     pub(super) group: Option<String>,
-    /// Skip aborted transactions, and read no further than the first open one
+    /// Skip aborted transactions and wait for open ones, which is the default
     #[arg(long)]
     pub(super) read_committed: bool,
+    /// Also print the records of aborted and open transactions
+    #[arg(long, conflicts_with = "read_committed")]
+    pub(super) read_uncommitted: bool,
     /// Output format; json is one object for each line, and preserves binary data and nulls
     #[arg(long, default_value = "text", value_parser = record_format())]
     pub(super) format: Format,
@@ -132,6 +141,24 @@ pub(crate) struct ConsumeFlags {
     /// How to read values
     #[arg(long, value_name = "TYPE", default_value = "auto", value_parser = deserializer())]
     pub(super) value_deserializer: Deserializer,
+    #[command(flatten)]
+    pub(super) confirmation: Confirmation,
+}
+
+impl ProduceFlags {
+    /// Checks the usage that involves several arguments.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let why = if self.format != Format::Json {
+            return Ok(());
+        } else if self.whole || self.key_separator.is_some() {
+            "--whole and --key-separator apply only to --format text"
+        } else if self.tombstone {
+            "--tombstone applies only to --format text; in JSON, use null"
+        } else {
+            return Ok(());
+        };
+        Err(why.to_owned())
+    }
 }
 
 impl ConsumeFlags {
@@ -180,11 +207,17 @@ fn record_format() -> impl TypedValueParser<Value = Format> {
 
 fn acks() -> impl TypedValueParser<Value = Acks> {
     let values = [PossibleValue::new("all").alias("-1"), "1".into(), "0".into()];
-    PossibleValuesParser::new(values).map(|name| match name.as_str() {
-        "0" => Acks::None,
-        "1" => Acks::Leader,
-        _ => Acks::All,
-    })
+    PossibleValuesParser::new(values)
+        .map(|name| acks_of(&name).expect("the parser accepts only these names"))
+}
+
+pub(super) fn acks_of(name: &str) -> Option<Acks> {
+    match name.to_lowercase().as_str() {
+        "0" => Some(Acks::None),
+        "1" => Some(Acks::Leader),
+        "all" | "-1" => Some(Acks::All),
+        _ => None,
+    }
 }
 
 fn codec() -> impl TypedValueParser<Value = Compression> {

@@ -9,7 +9,9 @@ use crate::view::Format;
 use client::NewRecord;
 use properties::text_file;
 use runtime::{clock, thread};
-use std::io::{BufRead, BufReader, Read};
+use std::fs::File;
+use std::io::{BufRead, BufReader, IsTerminal, Read, Seek, SeekFrom};
+use std::os::fd::AsFd;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 const READ_BYTES: usize = 64 * 1024;
@@ -22,16 +24,48 @@ pub(super) type Line = (u64, Result<NewRecord, String>);
 /// Consecutive lines, or the reason why the input cannot be read any further.
 pub(super) type Chunk = Result<Vec<Line>, String>;
 
-/// Opens the input and starts to read it. The channel closes at the end of the input.
-pub(super) fn start(flags: &ProduceFlags) -> Result<Receiver<Chunk>, String> {
-    let (name, source): (String, Box<dyn Read + Send>) = match &flags.file {
-        None => ("standard input".to_owned(), Box::new(std::io::stdin())),
-        Some(path) => {
-            let file = std::fs::OpenOptions::new().read(true).open(path);
-            let file = file.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-            (path.display().to_string(), Box::new(file))
-        }
-    };
+/// Standard input, or the file of `--file`.
+pub(super) struct Input {
+    name: String,
+    file: File,
+    /// The position of the first record, if the input is a regular file.
+    start: Option<u64>,
+}
+
+impl Input {
+    pub(super) fn open(flags: &ProduceFlags) -> Result<Self, String> {
+        let (name, file) = match &flags.file {
+            None => (
+                "standard input".to_owned(),
+                std::io::stdin().as_fd().try_clone_to_owned().map(File::from),
+            ),
+            Some(path) => (path.display().to_string(), File::options().read(true).open(path)),
+        };
+        let mut file = file.map_err(|error| format!("cannot read {name}: {error}"))?;
+        let is_regular = file.metadata().is_ok_and(|found| found.is_file());
+        let start = file.stream_position().ok().filter(|_| is_regular);
+        Ok(Self { name, file, start })
+    }
+
+    /// Whether `read` may be called again once its channel has closed.
+    pub(super) fn is_repeatable(&self) -> bool {
+        self.start.is_some()
+    }
+
+    pub(super) fn is_terminal(&self) -> bool {
+        self.file.is_terminal()
+    }
+
+    /// Starts to read from the first record. The channel closes at the end of the input.
+    pub(super) fn read(&self, flags: &ProduceFlags) -> Result<Receiver<Chunk>, String> {
+        let failed = |error| format!("cannot read {}: {error}", self.name);
+        let mut source = self.file.try_clone().map_err(failed)?;
+        self.start.map(|start| source.seek(SeekFrom::Start(start))).transpose().map_err(failed)?;
+        start(self.name.clone(), source, flags)
+    }
+}
+
+fn start(name: String, source: File, flags: &ProduceFlags) -> Result<Receiver<Chunk>, String> {
     let (sender, receiver) = sync_channel(CHUNKS_QUEUED_MAX);
     let flags = flags.clone();
     let read = move || {

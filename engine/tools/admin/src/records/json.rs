@@ -82,6 +82,10 @@ pub(super) fn decode(line: &[u8], defaults: NewRecord) -> Result<NewRecord, Stri
     if let Some(partition) = take_number(&mut fields, "partition")? {
         record.partition = Some(partition);
     }
+    // Only a dump has the type, and its null means that the record has no timestamp.
+    if fields.contains_key("timestamp_type") && fields.get("timestamp") == Some(&Value::Null) {
+        record.timestamp_ms = NO_TIMESTAMP;
+    }
     if let Some(timestamp_ms) = take_number(&mut fields, "timestamp")? {
         record.timestamp_ms = timestamp_ms;
     }
@@ -101,6 +105,7 @@ pub(super) fn decode(line: &[u8], defaults: NewRecord) -> Result<NewRecord, Stri
     reject_unknown(&fields).map(|()| record)
 }
 
+const NO_TIMESTAMP: i64 = -1;
 const HEADERS_EXPECTED: &str =
     "\"headers\" must be an array of objects with a string \"key\" and a \"value\"";
 

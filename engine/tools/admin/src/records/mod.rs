@@ -9,30 +9,40 @@ mod display;
 mod flags;
 mod input;
 pub(crate) mod json;
+mod open_transactions;
 mod printer;
 mod produce;
+mod properties;
 mod restore_check;
 mod source;
 mod template;
 mod topic_identity;
 mod topic_lookup;
-mod uncommitted;
 
+use crate::connection::Where;
 use clap::Subcommand;
-use client::Settings;
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
     /// Write records to a topic, one for each line of standard input
     Produce(flags::ProduceFlags),
-    /// Print the records of topics; without other flags, from their beginning to their current end
+    /// Print the committed records of topics; without other flags, from their beginning to their current end
     Consume(flags::ConsumeFlags),
 }
 
-pub(super) async fn run(verb: Verb, bootstrap: &str, settings: Settings) -> Result<(), String> {
-    let named = |client_id: &str| Settings { client_id: client_id.to_owned(), ..settings.clone() };
+pub(super) async fn run(verb: Verb, place: &Where) -> Result<(), String> {
     match verb {
-        Verb::Produce(flags) => produce::run(flags, bootstrap, &named("weir-produce")).await,
-        Verb::Consume(flags) => consume::run(flags, bootstrap, &named("weir-consume")).await,
+        Verb::Produce(mut flags) => {
+            let (bootstrap, settings, given) =
+                place.resolve_for("weir-produce", properties::OF_PRODUCER)?;
+            properties::apply_to_producer(&given, &mut flags)?;
+            produce::run(flags, &bootstrap, &settings).await
+        }
+        Verb::Consume(mut flags) => {
+            let (bootstrap, settings, given) =
+                place.resolve_for("weir-consume", properties::OF_CONSUMER)?;
+            properties::apply_to_consumer(&given, &mut flags)?;
+            consume::run(flags, &bootstrap, &settings).await
+        }
     }
 }

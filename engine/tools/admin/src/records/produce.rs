@@ -1,14 +1,15 @@
 //! `weir produce`: writes the input's records, and accounts for every one that fails.
 
 use super::flags::ProduceFlags;
-use super::input::{self, Chunk, Line};
+use super::input::{Chunk, Input, Line};
 use super::restore_check::RestoreCheck;
-use super::topic_lookup::brokers_for;
+use super::topic_lookup::{brokers_for, partition_count};
+use crate::confirm::Question;
 use crate::failures::{THROTTLED, join_failures, report};
 use crate::view::Format;
-use client::{Cluster, Settings, TopicWriter};
+use client::{Acks, Cluster, Settings, TopicWriter};
+use model::Compression;
 use runtime::clock;
-use std::io::IsTerminal;
 use std::sync::mpsc::Receiver;
 
 /// One round of requests takes the input that is ready, up to about this size.
@@ -25,73 +26,98 @@ struct Totals {
     last_line: u64,
 }
 
+impl Totals {
+    fn conclude(&self, mut failures: Vec<String>) -> Result<(), String> {
+        let Self { written, rejected, unacknowledged, .. } = self;
+        if *rejected > 0 || !failures.is_empty() {
+            failures.push(format!(
+                "records: {written} written, {rejected} rejected, {unacknowledged} not acknowledged"
+            ));
+        }
+        join_failures(failures)
+    }
+}
+
 pub(super) async fn run(
     flags: ProduceFlags,
     bootstrap: &str,
     settings: &Settings,
 ) -> Result<(), String> {
-    if flags.format == Format::Json && (flags.whole || flags.key_separator.is_some()) {
-        return Err("--whole and --key-separator apply only to --format text".to_owned());
-    }
-    if flags.format == Format::Json && flags.tombstone {
-        return Err("--tombstone applies only to --format text; in JSON, use null".to_owned());
-    }
+    flags.check()?;
     let started_ms = clock::unix_ms();
-    let input = input::start(&flags)?;
+    let input = Input::open(&flags)?;
     let mut cluster = Cluster::open_first(bootstrap, settings).await?;
-    let brokers = brokers_for(&mut cluster, &flags.topic, true).await?;
-    drop(cluster);
-    let mut writer =
-        TopicWriter::open(&brokers, settings, &flags.topic, flags.acks, flags.compression).await?;
-    flags.partition.map_or(Ok(()), |partition| writer.check_partition(partition))?;
-    if flags.file.is_none() && std::io::stdin().is_terminal() {
+    let question =
+        Question { may_prompt: !input.is_terminal(), ..Question::new(flags.confirmation.yes) };
+    let mut check = (flags.format == Format::Json)
+        .then(|| RestoreCheck::new(&flags.topic, (bootstrap, settings), started_ms));
+    if let Some(mut check) = check.take_if(|_| input.is_repeatable() && !question.has_flag) {
+        question.ask(&check.examine_all(input.read(&flags)?).await)?;
+    }
+    if input.is_terminal() {
         report("reading records from the terminal; press Ctrl-D to finish");
     }
-    let mut check = (flags.format == Format::Json).then(|| {
-        RestoreCheck::new(&flags.topic, (&brokers, settings), writer.partition_count(), started_ms)
-    });
-    let mut totals = Totals::default();
-    let mut failures = Vec::new();
-    if let Err(why) = write_all(&mut writer, &mut check, &input, &mut totals).await {
-        failures.push(why);
-        failures.push(format!("stopped; nothing after line {} was sent", totals.last_line));
+    let chunks = input.read(&flags)?;
+    // A refusal of the first records must not leave a new topic behind.
+    let mut first = None;
+    if let Some(check) = &mut check
+        && partition_count(&mut cluster, &flags.topic).await?.is_none()
+    {
+        first = next_round(&chunks);
+        if let Some((lines, _)) = &first {
+            question.ask(&check.examine(lines).await)?;
+        }
     }
-    let Totals { written, rejected, unacknowledged, .. } = totals;
-    if rejected > 0 || !failures.is_empty() {
-        failures.push(format!(
-            "records: {written} written, {rejected} rejected, {unacknowledged} not acknowledged"
-        ));
+    let brokers = brokers_for(&mut cluster, &flags.topic, !flags.needs_topic).await?;
+    drop(cluster);
+    let (acks, codec) =
+        (flags.acks.unwrap_or(Acks::All), flags.compression.unwrap_or(Compression::None));
+    let mut writer = TopicWriter::open(&brokers, settings, &flags.topic, acks, codec).await?;
+    flags.partition.map_or(Ok(()), |partition| writer.check_partition(partition))?;
+    let (mut totals, mut failures) = (Totals::default(), Vec::new());
+    let write_all = async {
+        let mut is_examined = first.is_some();
+        // Blocking is harmless here, because no request is in flight between two rounds.
+        while let Some((lines, readable)) = first.take().or_else(|| next_round(&chunks)) {
+            if let Some(check) = check.as_mut().filter(|_| !std::mem::take(&mut is_examined)) {
+                let if_refused = if totals.last_line == 0 {
+                    question.if_refused
+                } else {
+                    "the topic has only a part of the input"
+                };
+                Question { if_refused, ..question }.ask(&check.examine(&lines).await)?;
+            }
+            write_round(&mut writer, lines, &mut totals).await?;
+            readable?;
+        }
+        Ok::<(), String>(())
+    };
+    match write_all.await {
+        Err(why) if totals.last_line == 0 => return Err(why),
+        Err(why) => failures
+            .extend([why, format!("stopped; nothing after line {} was sent", totals.last_line)]),
+        Ok(()) => {}
     }
-    join_failures(failures)
+    totals.conclude(failures)
 }
 
-async fn write_all(
-    writer: &mut TopicWriter,
-    check: &mut Option<RestoreCheck>,
-    input: &Receiver<Chunk>,
-    totals: &mut Totals,
-) -> Result<(), String> {
-    // Blocking is harmless here, because no request is in flight between two rounds.
-    while let Ok(first) = input.recv() {
-        let (mut lines, mut bytes, mut readable) = (Vec::new(), 0, Ok(()));
-        for chunk in std::iter::once(first).chain(input.try_iter()) {
-            let chunk = chunk.map_err(|why| readable = Err(why)).unwrap_or_default();
-            let size = |(_, record): &Line| record.as_ref().map_or(0, |one| one.size_bytes());
-            bytes += chunk.iter().map(size).sum::<usize>();
-            lines.extend(chunk);
-            if bytes >= ROUND_BYTES {
-                break;
-            }
+/// Waits for input, and returns the lines that are ready, with the error that follows them.
+fn next_round(chunks: &Receiver<Chunk>) -> Option<(Vec<Line>, Result<(), String>)> {
+    let (mut lines, mut bytes, mut readable) = (Vec::new(), 0, Ok(()));
+    for chunk in std::iter::once(chunks.recv().ok()?).chain(chunks.try_iter()) {
+        let chunk = chunk.map_err(|why| readable = Err(why)).unwrap_or_default();
+        let size = |(_, record): &Line| record.as_ref().map_or(0, |one| one.size_bytes());
+        bytes += chunk.iter().map(size).sum::<usize>();
+        lines.extend(chunk);
+        if bytes >= ROUND_BYTES {
+            break;
         }
-        write_round(writer, check, lines, totals).await?;
-        readable?;
     }
-    Ok(())
+    Some((lines, readable))
 }
 
 async fn write_round(
     writer: &mut TopicWriter,
-    check: &mut Option<RestoreCheck>,
     lines: Vec<Line>,
     totals: &mut Totals,
 ) -> Result<(), String> {
@@ -108,9 +134,6 @@ async fn write_round(
         if totals.rejected + rejected.len() >= REJECTED_MAX {
             break;
         }
-    }
-    if let Some(check) = check {
-        check.check(&records).await;
     }
     let was_throttled = writer.was_throttled();
     let failures = writer.write(&records).await;

@@ -1,14 +1,19 @@
-//! Warns where a topic's settings delete, change or reject the records that `weir produce` restores.
+//! Finds the topic settings that would delete, change or reject the records that `weir produce`
+//! restores.
 //!
 //! A restored record is one whose JSON has a timestamp of its own. Other input causes no request
-//! and no warning.
+//! and has no risk.
 
+use super::input::{Chunk, Line};
+use super::topic_lookup::partition_count;
 use crate::config::{self, Values};
-use crate::view::warn;
+use crate::failures::format_error;
 use client::{Cluster, NewRecord, Settings};
 use runtime::clock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::mpsc::Receiver;
+use wire::messages::{CreatableTopic, CreateTopicsRequest, CreateTopicsResponse};
 
 const POLICY: &str = "cleanup.policy";
 const RETENTION_MS: &str = "retention.ms";
@@ -36,37 +41,56 @@ pub(super) struct RestoreCheck {
     /// The restored bytes of each partition, and under `None` those that the partitioner spreads.
     bytes: BTreeMap<Option<i32>, usize>,
     key_hashes: BTreeSet<u64>,
-    /// The settings that have had their warning.
-    warned: BTreeSet<&'static str>,
+    /// The settings whose risks have been found.
+    found: BTreeSet<&'static str>,
+    /// The risks that the caller has not taken yet.
+    risks: Vec<String>,
 }
 
 impl RestoreCheck {
     pub(super) fn new(
         topic: &str,
         (brokers, settings): (&str, &Settings),
-        partition_count: usize,
         started_ms: i64,
     ) -> Self {
         Self {
             topic: topic.to_owned(),
             brokers: brokers.to_owned(),
             settings: settings.clone(),
-            partition_count,
+            partition_count: 1,
             started_ms,
             values: None,
             bytes: BTreeMap::new(),
             key_hashes: BTreeSet::new(),
-            warned: BTreeSet::new(),
+            found: BTreeSet::new(),
+            risks: Vec::new(),
         }
     }
 
-    /// Warns once for each setting that affects these records.
-    pub(super) async fn check(&mut self, records: &[NewRecord]) {
+    /// The risks of a whole input. It returns once the channel has closed.
+    pub(super) async fn examine_all(&mut self, chunks: Receiver<Chunk>) -> Vec<String> {
+        let mut risks = Vec::new();
+        // Writing reports the lines that cannot be read.
+        for lines in chunks.iter().flatten() {
+            risks.extend(self.examine(&lines).await);
+        }
+        risks
+    }
+
+    /// The risks that these lines add, at most one for each setting.
+    pub(super) async fn examine(&mut self, lines: &[Line]) -> Vec<String> {
         let (now_ms, started_ms) = (clock::unix_ms(), self.started_ms);
-        let is_restored = |one: &&NewRecord| !(started_ms..=now_ms).contains(&one.timestamp_ms);
-        let restored: Vec<&NewRecord> = records.iter().filter(is_restored).collect();
-        let ages = restored.iter().map(|record| now_ms.saturating_sub(record.timestamp_ms));
-        let Some((least_ms, most_ms)) = ages.clone().min().zip(ages.max()) else { return };
+        let records = lines.iter().filter_map(|(_, record)| record.as_ref().ok());
+        let restored = Vec::from_iter(
+            records.filter(|one| !(started_ms..=now_ms).contains(&one.timestamp_ms)),
+        );
+        // A record without a timestamp is as old as its segment.
+        let age =
+            |one: &&NewRecord| if one.timestamp_ms < 0 { 0 } else { now_ms - one.timestamp_ms };
+        let ages = restored.iter().map(age);
+        let Some((least_ms, most_ms)) = ages.clone().min().zip(ages.max()) else {
+            return Vec::new();
+        };
         let values = match self.values.take() {
             Some(values) => values,
             None => self.read_settings().await,
@@ -76,42 +100,65 @@ impl RestoreCheck {
                 self.check_timestamps(values, least_ms, most_ms);
                 self.check_size_and_keys(values, &restored);
             }
-            Err(why) if most_ms > DEFAULT_RETENTION_MS && self.warned.insert(RETENTION_MS) => {
-                warn(&format!(
-                    "the input has records that are older than the default {RETENTION_MS}, so \
-                     check that the topic keeps them; its settings cannot be read: {why}"
+            Err(why) if most_ms > DEFAULT_RETENTION_MS && self.found.insert(RETENTION_MS) => {
+                self.risks.push(format!(
+                    "the input has records that are older than the default {RETENTION_MS}, and the \
+                     topic may delete them; its settings cannot be read: {why}"
                 ));
             }
             Err(_) => {}
         }
         self.values = Some(values);
+        std::mem::take(&mut self.risks)
     }
 
-    async fn read_settings(&self) -> Result<Values, String> {
+    /// The settings that the topic has, or would be created with.
+    async fn read_settings(&mut self) -> Result<Values, String> {
         let mut cluster = Cluster::open_first(&self.brokers, &self.settings).await?;
-        let topics = BTreeSet::from([self.topic.clone()]);
-        let mut found = config::of_existing_topics(&mut cluster, topics, &NAMES).await?;
-        found.remove(&self.topic).ok_or_else(|| "the broker does not know the topic".to_owned())
+        if let Some(count) = partition_count(&mut cluster, &self.topic).await? {
+            self.partition_count = count;
+            let topics = BTreeSet::from([self.topic.clone()]);
+            let mut found = config::of_existing_topics(&mut cluster, topics, &NAMES).await?;
+            return found.remove(&self.topic).ok_or_else(|| "the topic was deleted".to_owned());
+        }
+        let topics = vec![CreatableTopic { name: self.topic.clone(), ..Default::default() }];
+        let request = CreateTopicsRequest {
+            topics,
+            timeout_ms: self.settings.timeout_ms(),
+            validate_only: true,
+        };
+        let response: CreateTopicsResponse = cluster.request_controller(&request).await?;
+        let new = response.topics.into_iter().next().ok_or("the broker returned no result")?;
+        let code = if new.error_code == 0 { new.topic_config_error_code } else { new.error_code };
+        let Some(entries) = new.configs.filter(|entries| !entries.is_empty()) else {
+            return Err(format_error(
+                "the topic does not exist",
+                code,
+                new.error_message.as_deref(),
+            ));
+        };
+        self.partition_count = usize::try_from(new.num_partitions).unwrap_or(1);
+        Ok(entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?))).collect())
     }
 
     /// `least_ms` and `most_ms` are the ages of the newest and of the oldest record.
     fn check_timestamps(&mut self, values: &Values, least_ms: i64, most_ms: i64) {
         if values.get(TIMESTAMP_TYPE).is_some_and(|name| name == "LogAppendTime") {
             let effect = "the broker replaces the timestamps of the input";
-            return self.warn_of(values, TIMESTAMP_TYPE, effect, "CreateTime");
+            return self.add_risk(values, TIMESTAMP_TYPE, effect, "CreateTime");
         }
         if exceeds(values, BEFORE_MAX_MS, most_ms) {
             let effect = "the broker rejects the older records of the input";
-            self.warn_of(values, BEFORE_MAX_MS, effect, NO_LIMIT);
+            self.add_risk(values, BEFORE_MAX_MS, effect, NO_LIMIT);
         }
         if exceeds(values, AFTER_MAX_MS, least_ms.saturating_neg()) {
             let effect = "the broker rejects the records of the input that are further ahead";
-            self.warn_of(values, AFTER_MAX_MS, effect, NO_LIMIT);
+            self.add_risk(values, AFTER_MAX_MS, effect, NO_LIMIT);
         }
         if has_policy(values, "delete") && exceeds(values, RETENTION_MS, most_ms) {
             let effect = "the broker may delete the older records of the input at its next \
                           retention check, because they keep their timestamps";
-            self.warn_of(values, RETENTION_MS, effect, "-1");
+            self.add_risk(values, RETENTION_MS, effect, "-1");
         }
     }
 
@@ -127,15 +174,13 @@ impl RestoreCheck {
         if has_policy(values, "delete") && exceeds(values, RETENTION_BYTES, largest as i64) {
             let effect = "the broker may delete the first records, because the input of a \
                           partition is larger";
-            self.warn_of(values, RETENTION_BYTES, effect, "-1");
+            self.add_risk(values, RETENTION_BYTES, effect, "-1");
         }
-        if has_policy(values, "compact") && !self.warned.contains(POLICY) {
+        if has_policy(values, "compact") && !self.found.contains(POLICY) {
             let mut keyed = restored.iter().filter(|record| record.key.is_some());
-            if keyed.any(|record| record.value.is_none() || self.repeats_key(record)) {
-                let effect = "the broker keeps only the last record of each key, and removes \
-                              tombstones after delete.retention.ms. That is harmless if the original \
-                              topic was compacted too";
-                self.warn_of(values, POLICY, effect, "delete");
+            if keyed.any(|record| self.repeats_key(record)) {
+                let effect = "the broker keeps only the last record of each repeated key";
+                self.add_risk(values, POLICY, effect, "delete");
             }
         }
     }
@@ -149,11 +194,11 @@ impl RestoreCheck {
         }
     }
 
-    fn warn_of(&mut self, values: &Values, name: &'static str, effect: &str, safe_value: &str) {
-        if self.warned.insert(name) {
+    fn add_risk(&mut self, values: &Values, name: &'static str, effect: &str, safe_value: &str) {
+        if self.found.insert(name) {
             let (topic, value) = (&self.topic, &values[name]);
-            warn(&format!(
-                "topic {topic} has {name}={value}, so {effect}; to keep the records unchanged, \
+            self.risks.push(format!(
+                "topic {topic} uses {name}={value}, so {effect}; to keep the records unchanged, \
                  restore into a topic that you create with `-c {name}={safe_value}`"
             ));
         }

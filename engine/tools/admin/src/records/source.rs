@@ -1,9 +1,10 @@
 //! One topic of `weir consume`: where each of its partitions starts and ends, and what is printed.
 
 use super::flags::ConsumeFlags;
-use super::uncommitted::Uncommitted;
-use crate::view::{Format, warn};
-use client::{OffsetSpec, ReadOptions, Settings, TopicReader};
+use super::open_transactions::OpenTransactions;
+use crate::confirm::Question;
+use crate::view::remark;
+use client::{OffsetSpec, PartitionRecords, ReadOptions, Settings, TopicReader};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -21,10 +22,9 @@ pub(super) struct Source {
     /// The offset after the last printed record of each assigned partition.
     pub(super) printed: Offsets,
     pub(super) committed: Offsets,
-    /// Present if JSON is printed without `--read-committed`.
-    pub(super) uncommitted: Option<Uncommitted>,
-    /// The last stable offset of each partition of a JSON dump that an open transaction shortens.
-    blocked: Offsets,
+    /// The offset at which each partition was assigned.
+    starts: Offsets,
+    open_transactions: OpenTransactions,
 }
 
 impl Source {
@@ -34,8 +34,7 @@ impl Source {
         brokers: &str,
         settings: &Settings,
     ) -> Result<Self, String> {
-        let options = ReadOptions { read_committed: flags.read_committed, ..Default::default() };
-        let may_print_uncommitted = flags.format == Format::Json && !flags.read_committed;
+        let options = ReadOptions { read_committed: !flags.read_uncommitted, ..Default::default() };
         Ok(Self {
             topic: topic.to_owned(),
             reader: TopicReader::open(brokers, settings, topic, options).await?,
@@ -43,8 +42,8 @@ impl Source {
             ends: Offsets::new(),
             printed: Offsets::new(),
             committed: Offsets::new(),
-            uncommitted: may_print_uncommitted.then(|| Uncommitted::new(topic)),
-            blocked: Offsets::new(),
+            starts: Offsets::new(),
+            open_transactions: OpenTransactions::new(topic, brokers, settings),
             flags,
         })
     }
@@ -66,12 +65,14 @@ impl Source {
             None if self.flags.from_end => OffsetSpec::Latest,
             None => OffsetSpec::Earliest,
         };
-        let mut starts = self.reader.offsets(partitions, spec).await?;
+        // The record of that time may follow an open transaction.
+        let read_committed = !self.flags.read_uncommitted && self.flags.from_time.is_none();
+        let mut starts = self.reader.offsets_with(partitions, spec, read_committed).await?;
         match self.flags.offset {
             None => {}
             Some(offset @ 0..) => starts.values_mut().for_each(|start| *start = offset),
             Some(before_end) => {
-                let ends = self.reader.offsets(partitions, OffsetSpec::Latest).await?;
+                let ends = self.reader.high_watermarks(partitions).await?;
                 for (partition, start) in &mut starts {
                     *start = (*start).max(ends[partition].saturating_add(before_end));
                 }
@@ -85,11 +86,12 @@ impl Source {
 
     async fn assign(&mut self, starts: Offsets) -> Result<(), String> {
         if !self.is_following {
-            self.look_up_ends(&Vec::from_iter(starts.keys().copied())).await?;
+            let partitions = Vec::from_iter(starts.keys().copied());
+            self.ends.extend(self.reader.high_watermarks(&partitions).await?);
         }
         for (partition, offset) in starts {
             self.printed.insert(partition, offset);
-            self.uncommitted.iter_mut().for_each(|seen| seen.on_seek(partition, offset));
+            self.starts.insert(partition, offset);
             // An offset beyond the end is fetched once, so that the broker validates it.
             match self.end_of(partition) == offset {
                 true => self.reader.unassign(partition),
@@ -99,20 +101,27 @@ impl Source {
         Ok(())
     }
 
-    async fn look_up_ends(&mut self, partitions: &[i32]) -> Result<(), String> {
-        // The high watermarks come first, so that a later append does not look like a transaction.
-        let high_watermarks = match self.flags.format == Format::Json && self.flags.read_committed {
-            true => self.reader.high_watermarks(partitions).await?,
-            false => Offsets::new(),
-        };
-        for (partition, end) in self.reader.offsets(partitions, OffsetSpec::Latest).await? {
-            self.ends.insert(partition, end);
-            match high_watermarks.get(&partition).is_some_and(|high| end < *high) {
-                true => self.blocked.insert(partition, end),
-                false => self.blocked.remove(&partition),
-            };
+    /// Ends a partition that an open transaction blocks, if no committed record follows that.
+    pub(super) async fn end_if_blocked(
+        &mut self,
+        fetched: &PartitionRecords,
+    ) -> Result<(), String> {
+        let (partition, offset) = (fetched.partition, fetched.next_offset);
+        let (end, until_ms) = (self.end_of(partition), self.flags.until_time.unwrap_or(i64::MAX));
+        let is_blocked = !self.is_following
+            && (fetched.end_offset..end).contains(&offset)
+            && self.printed.get(&partition) == Some(&offset);
+        if is_blocked
+            && self.open_transactions.on_blocked((partition, offset), end, until_ms).await?
+        {
+            self.reader.unassign(partition);
         }
         Ok(())
+    }
+
+    /// Fails if open transactions have blocked all remaining records for the timeout.
+    pub(super) fn check_progress(&self) -> Result<(), String> {
+        self.open_transactions.check(&self.reader)
     }
 
     /// Ends the partitions at their current end once `--until-time` has passed.
@@ -134,17 +143,34 @@ impl Source {
 
     /// Moves a position that is outside the log to the nearest end of the log. A group starts
     /// again as it would without a committed offset, because the topic may have been recreated.
+    ///
+    /// # Errors
+    /// The move would skip or repeat records, and the operator does not accept that.
     pub(super) async fn reset(&mut self, partition: i32) -> Result<(), String> {
-        let offset = self.printed[&partition];
+        let (offset, name) = (self.printed[&partition], format!("{}-{partition}", self.topic));
         let start = self.reader.offsets(&[partition], OffsetSpec::Earliest).await?[&partition];
-        let end = self.reader.offsets(&[partition], OffsetSpec::Latest).await?[&partition];
+        let end = self.reader.high_watermarks(&[partition]).await?[&partition];
         let restarts = offset < start || self.flags.group.is_some() && !self.flags.from_end;
         let next = if restarts { start } else { end };
-        warn(&format!(
-            "offset {offset} is outside partition {}-{partition}, which starts at {start} and ends \
-             at {end}; continuing at {next}",
-            self.topic
-        ));
+        let is_first_fetch = self.starts.get(&partition) == Some(&offset);
+        let finds_nothing = self.flags.offset == Some(offset) && !self.is_following;
+        let beyond = format!("offset {offset} is beyond the end {end} of {name}");
+        let risk = if offset < start {
+            Some(format!(
+                "the offsets {offset} to {} of {name} were deleted before they were read",
+                start - 1
+            ))
+        } else if is_first_fetch && (restarts || finds_nothing) {
+            remark(&format!("{beyond}; the command continues at {next}"));
+            None
+        } else {
+            Some(format!(
+                "{beyond}, whose log may have been truncated; the next offset would be {next}"
+            ))
+        };
+        let if_refused = "the output is incomplete";
+        Question { if_refused, ..Question::new(self.flags.confirmation.yes) }
+            .ask(risk.as_slice())?;
         self.assign(Offsets::from([(partition, next)])).await
     }
 
@@ -156,25 +182,5 @@ impl Source {
         added.retain(|partition| !self.printed.contains_key(partition));
         let starts = self.reader.offsets(&added, OffsetSpec::Earliest).await?;
         self.assign(starts).await
-    }
-
-    /// Warns where the printed JSON would not restore the committed records.
-    pub(super) async fn warn_of_transactions(&mut self) {
-        if let Some(uncommitted) = &mut self.uncommitted {
-            uncommitted.finish(&mut self.reader).await;
-        }
-        let is_reached = |(partition, end): &(&i32, &i64)| {
-            self.printed.get(partition) == Some(end) && self.flags.until_offset != Some(**end)
-        };
-        let mut reached = self.blocked.iter().filter(is_reached);
-        if let Some((partition, end)) = reached.next() {
-            let (topic, more) = (&self.topic, reached.count());
-            let others = if more > 0 { format!(", and {more} more early") } else { String::new() };
-            warn(&format!(
-                "an open transaction ends partition {topic}-{partition} at offset {end}{others}, \
-                 so the output lacks any later records; see `weir transaction producers {topic} \
-                 --open`, and repeat the command when the transaction has ended"
-            ));
-        }
     }
 }

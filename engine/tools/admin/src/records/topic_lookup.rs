@@ -1,7 +1,7 @@
 //! Checks that a topic exists before records are read or written.
 
 use crate::failures::format_error;
-use crate::view::warn;
+use crate::view::remark;
 use client::Cluster;
 use model::ErrorCode;
 use runtime::{clock, timer};
@@ -12,6 +12,16 @@ use wire::messages::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 const CREATION_WAIT: Duration = Duration::from_secs(5);
 const PROPAGATION_WAIT: Duration = Duration::from_millis(500);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// The number of partitions of a topic, or `None` if the broker does not know the topic.
+pub(super) async fn partition_count(
+    cluster: &mut Cluster,
+    topic: &str,
+) -> Result<Option<usize>, String> {
+    let found = cluster.metadata(Some(vec![topic.to_owned()])).await?.topics.into_iter().next();
+    let is_unknown = |code| ErrorCode::from_code(code) == ErrorCode::UnknownTopicOrPartition;
+    Ok(found.filter(|one| !is_unknown(one.error_code)).map(|one| one.partitions.len()))
+}
 
 /// Returns brokers that know the topic, as HOST:PORT[,...]. With `may_create`, a broker that has
 /// `auto.create.topics.enable` creates a missing topic, as it does for any producer.
@@ -51,7 +61,7 @@ pub(super) async fn brokers_for(
         timer::sleep(RETRY_AFTER).await;
     }
     if request.allow_auto_topic_creation {
-        warn(&format!("topic {topic} did not exist, so the broker created it with its defaults"));
+        remark(&format!("topic {topic} did not exist, so the broker created it with its defaults"));
     }
     let mut brokers = vec![cluster.any_address().await?];
     brokers.extend(cluster.nodes().iter().map(|node| node.address.clone()));

@@ -8,7 +8,7 @@ use crate::cluster::plan_file::LogDirs;
 use crate::cluster::progress::Progress;
 use crate::cluster::reassignments::{POLL_INTERVAL, through_outage};
 use crate::failures::{format_error, join_failures};
-use crate::view::warn;
+use crate::view::remark;
 use balancer::History;
 use client::Cluster;
 use model::ErrorCode;
@@ -73,7 +73,7 @@ pub(super) async fn finish(cluster: &mut Cluster, wanted: &LogDirs) -> Result<()
             let (moves, _) = status::observe(cluster, &mut history).await?;
             status::problems(moves.iter().filter(|one| one.directories.is_some()))
                 .iter()
-                .for_each(|one| warn(one));
+                .for_each(|one| remark(one));
         }
         timer::sleep(POLL_INTERVAL).await;
     }

@@ -8,7 +8,7 @@ use super::{directory_moves, moves};
 use crate::cluster::known::print_note;
 use crate::cluster::reassignments::{alter, current_assignments, wait_for_reassignments, without};
 use crate::failures::join_failures;
-use crate::view::warn;
+use crate::view::remark;
 use balancer::{Budget, Goal, History, Obstacle, Plan, Shortfall};
 use client::Cluster;
 use std::collections::{BTreeMap, BTreeSet};
@@ -131,7 +131,7 @@ async fn diagnose(
     let ids: BTreeSet<_> = moves.iter().map(|one| &one.id).collect();
     let (mut running, _) = status::observe(cluster, history).await?;
     running.retain(|one| ids.contains(&one.id));
-    status::problems(running.iter()).iter().for_each(|problem| warn(problem));
+    status::problems(running.iter()).iter().for_each(|problem| remark(problem));
     let hopeless =
         running.into_iter().filter(|one| is_own && one.problem == Some(Problem::Corrupt));
     let hopeless: BTreeSet<_> = hopeless.map(|one| one.id).collect();

@@ -1,6 +1,7 @@
 //! The flags of `weir cluster balance`.
 
 use super::exclusions::Exclusions;
+use crate::confirm::Confirmation;
 use crate::units;
 use clap::Args;
 use std::path::PathBuf;
@@ -40,6 +41,8 @@ pub(crate) struct Balance {
     /// is denied no request, so that a probe can check its age
     #[arg(long, requires = "watch", value_name = "PATH")]
     pub(super) heartbeat_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) confirmation: Confirmation,
 }
 
 /// The flags that change replication factors.

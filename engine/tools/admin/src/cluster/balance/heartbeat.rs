@@ -1,6 +1,6 @@
 //! The file of `--heartbeat-file`, whose age shows a probe whether the watcher works.
 
-use crate::view::warn;
+use crate::view::remark;
 use client::{Cluster, Settings, within};
 use model::ErrorCode;
 use model::calendar::format_rfc3339;
@@ -105,7 +105,7 @@ impl Heartbeat {
             if connected.is_some() {
                 let written = fs::write(path, format_rfc3339(clock::unix_ms()) + "\n");
                 if let (Err(error), false) = (&written, has_warned) {
-                    warn(&unwritable(path, error));
+                    remark(&unwritable(path, error));
                 }
                 has_warned = written.is_err();
             }

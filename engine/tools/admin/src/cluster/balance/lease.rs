@@ -141,7 +141,7 @@ impl Lease {
     }
 }
 
-/// Whether a watcher is known to run. This only decides a warning, so a failure counts as no.
+/// Whether a watcher is known to run. A principal that cannot describe its group sees none.
 pub(super) async fn is_watched(cluster: &mut Cluster) -> bool {
     let describe = async {
         let address = cluster.coordinator_of(GROUP).await.ok()?;

@@ -5,14 +5,15 @@ use super::observation::Observation;
 use super::partition_move::Move;
 use super::report::Report;
 use super::shortfalls::{self, some_of};
-use super::{execution, lease, limits, status};
+use super::{execution, lease, limits, status, throttles};
 use crate::cluster::elections;
 use crate::cluster::evidence::Evidence;
 use crate::cluster::known::{print_note, quorum};
 use crate::cluster::plan_file::PartitionAssignment;
+use crate::confirm::{Confirmation, Question};
 use crate::failures::{join_failures, unchanged_if_any};
 use crate::offsets::Partition;
-use crate::view::{Format, print_json, print_line, warn};
+use crate::view::{Format, print_json, print_line, remark};
 use balancer::{Goal, History, Mobility, Plan, Role, Scope, Shortfall};
 use client::Cluster;
 use runtime::timer;
@@ -32,14 +33,14 @@ async fn observe(
     let mut seen = Observation::take(cluster, topics).await?;
     let has_choice = seen.brokers.len() > 1 || seen.disks.values().any(|one| one.dirs.len() > 1);
     if seen.disks.is_empty() {
-        warn(
+        remark(
             "the plan knows neither sizes nor free space, which need the Describe permission on the cluster",
         );
     } else if has_choice
         && seen.disks.values().any(|one| one.sizes.values().any(|bytes| *bytes > 0))
     {
         if let Err(why) = seen.read_settings(cluster).await {
-            warn(&format!("the plan knows neither the retention nor min.insync.replicas: {why}"));
+            remark(&format!("the plan knows neither the retention nor min.insync.replicas: {why}"));
         }
         seen.record(history, &mut seen.model(|id| seen.default_role(id)));
         timer::sleep(status::SAMPLE).await;
@@ -48,7 +49,9 @@ async fn observe(
     let unknown: Vec<_> = seen.disks.iter().filter(|(_, disks)| disks.space.is_none()).collect();
     if !unknown.is_empty() {
         let ids = some_of(unknown.iter().map(|(id, _)| id));
-        warn(&format!("broker {ids} does not report its free space, so the plan cannot check it"));
+        remark(&format!(
+            "broker {ids} does not report its free space, so the plan cannot check it"
+        ));
     }
     let shadowed = seen.moving.len() - seen.active_moves().count();
     if shadowed > 0 {
@@ -82,11 +85,12 @@ fn set_factors(
     if let Some(new) = factor.replication_factor.filter(|_| !factor.lower_internal)
         && model.partitions.iter().any(cannot_stay)
     {
+        let risk = format!(
+            "only {brokers} brokers remain, so the plan would also lower the replication factor of \
+             internal topics to {new}"
+        );
+        Question { flag: "--lower-internal", ..Question::new(false) }.ask(&[risk])?;
         factor.lower_internal = true;
-        warn(&format!(
-            "the plan also lowers the replication factor of internal topics to {new}, because only \
-             {brokers} brokers remain; add --lower-internal to say so"
-        ));
     }
     for one in model.partitions.iter_mut().filter(|one| one.mobility != Mobility::Pinned) {
         let new = factor.replication_factor.unwrap_or(one.replication_factor);
@@ -118,20 +122,17 @@ fn set_factors(
 /// only make the plan less even.
 fn check_visible(evidence: &Evidence, is_leaving: impl Fn(i32) -> bool) -> Result<(), String> {
     evidence.check_permissions(is_leaving)?;
-    evidence.check_permissions(|_| true).unwrap_or_else(|why| warn(&why));
+    evidence.check_permissions(|_| true).unwrap_or_else(|why| remark(&why));
     Ok(())
 }
 
-/// Warns of the partitions that a plan must leave on a drained broker, because they have no leader.
-/// Returns whether there are any.
-fn warn_of_offline(seen: &Observation, is_leaving: impl Fn(i32) -> bool) -> bool {
+/// Names the partitions that a plan must leave on a drained broker, because they have no leader.
+fn offline_on(seen: &Observation, is_leaving: impl Fn(i32) -> bool) -> Option<String> {
     let offline = seen.partitions.iter().filter(|(_, one)| one.leader_id < 0);
     let stuck = offline.filter(|(_, one)| one.replica_nodes.iter().any(|id| is_leaving(*id)));
     let names = Vec::from_iter(stuck.map(|((topic, index), _)| format!("{topic}-{index}")));
-    if !names.is_empty() {
-        warn(&format!("the plan cannot drain these offline partitions: {}", some_of(names.iter())));
-    }
-    !names.is_empty()
+    names.first()?;
+    Some(format!("the plan cannot drain these offline partitions: {}", some_of(names.iter())))
 }
 
 /// The assignments that balance these topics, or all, over the brokers in `ids`.
@@ -140,6 +141,7 @@ pub(crate) async fn plan_for_brokers(
     ids: &[i32],
     topics: &[String],
     mut factor: Factor,
+    confirmation: Confirmation,
 ) -> Result<Vec<PartitionAssignment>, String> {
     let mut history = History::default();
     let seen = observe(cluster, topics, &mut history).await?;
@@ -169,8 +171,13 @@ pub(crate) async fn plan_for_brokers(
     if let Some(no_room) = plan.shortfalls.iter().find(|one| matches!(one, Shortfall::NoRoom(_))) {
         return Err(shortfalls::describe(&model, no_room));
     }
-    warn_of_offline(&seen, |id| !ids.contains(&id));
-    report.warnings().iter().for_each(|warning| warn(warning));
+    let mut risks = Vec::from_iter(offline_on(&seen, |id| !ids.contains(&id)));
+    for shortfall in &plan.shortfalls {
+        let text = shortfalls::describe(&model, shortfall);
+        if shortfalls::is_fatal(shortfall) { risks.push(text) } else { remark(&text) }
+    }
+    Question { if_refused: "no plan was written", ..Question::new(confirmation.yes) }
+        .ask(&risks)?;
     print_note(&report.summary());
     Ok(Move::of(&seen, &model, &plan).iter().map(Move::assignment).collect())
 }
@@ -221,7 +228,7 @@ fn show(report: &Report<'_>, format: Format) {
         Format::Table => report.tables().lines().for_each(print_line),
         Format::Json => print_json(&report.json()),
     }
-    report.warnings().iter().for_each(|warning| warn(warning));
+    report.warnings().iter().for_each(|warning| remark(warning));
     print_note(&report.summary());
 }
 
@@ -240,7 +247,7 @@ async fn plan_within_limits(
         Ok(()) => Ok(balancer::plan(model, None)),
         Err(why) if args.execute && args.throttle.is_some() => Err(why),
         Err(why) => {
-            warn(&format!("the plan is not checked against the throttles: {why}"));
+            remark(&format!("the plan is not checked against the throttles: {why}"));
             Ok(plan)
         }
     }
@@ -255,7 +262,9 @@ async fn end_dry_run(
     let Report { seen, plan, .. } = report;
     let (evidence, in_progress) = (Evidence::gather(cluster).await?, seen.active_moves().count());
     check_visible(&evidence, |id| args.without.contains(&id) || seen.is_cordoned(id))?;
-    let is_stuck = warn_of_offline(seen, |id| args.without.contains(&id))
+    let offline = offline_on(seen, |id| args.without.contains(&id));
+    offline.iter().for_each(|fact| remark(fact));
+    let is_stuck = offline.is_some()
         || plan.shortfalls.iter().any(|one| matches!(one, Shortfall::Blocked(..)));
     if !args.without.is_empty() && (is_stuck || plan.changes.is_empty() && in_progress == 0) {
         evidence.check_drained(&args.without)?;
@@ -273,6 +282,29 @@ async fn end_dry_run(
     };
     say(format, &advice);
     Ok(())
+}
+
+/// The harm that the execution of a plan would do.
+async fn risks(
+    cluster: &mut Cluster,
+    args: &Balance,
+    Report { seen, cluster: model, plan, .. }: &Report<'_>,
+) -> Result<Vec<String>, String> {
+    let mut risks = Vec::new();
+    let refilled = args.without.iter().find(|id| seen.is_unfenced(**id) && !seen.is_cordoned(**id));
+    if let Some(id) = refilled
+        && seen.has_groups()
+        && lease::is_watched(cluster).await
+    {
+        risks.push(format!(
+            "a watcher balances this cluster, and would fill broker {id} again; first run `weir \
+             config set broker {id} 'cordoned.log.dirs=*'`"
+        ));
+    }
+    if let Some(rate) = args.throttle {
+        risks.extend(throttles::risks(cluster, &Move::of(seen, model, plan), rate).await?);
+    }
+    Ok(risks)
 }
 
 /// The scope of a further plan, if this one cannot have finished the work on the log directories.
@@ -308,17 +340,15 @@ pub(crate) async fn run(
         let report = Report { seen: &seen, cluster: &model, plan: &plan, rate: args.throttle };
         if follow_ups > 0 {
             report.change_lines().iter().for_each(|line| say(format, line));
-            report.warnings().iter().filter(|_| scope == Scope::All).for_each(|one| warn(one));
+            report.warnings().iter().filter(|_| scope == Scope::All).for_each(|one| remark(one));
         } else if !(has_moved && plan.is_empty()) {
             show(&report, format);
         }
         if !args.execute {
             return end_dry_run(cluster, &args, &report, format).await;
         }
-        if is_first && seen.has_groups() && lease::is_watched(cluster).await {
-            warn(
-                "a watcher balances this cluster, and fills a drained broker again unless it is cordoned",
-            );
+        if is_first {
+            args.confirmation.ask(&risks(cluster, &args, &report).await?)?;
         }
         if execution::cancel_without_target(cluster, &seen, &plan, &args.without).await?
             || !execution::execute(cluster, &seen, &model, &plan, args.throttle).await?

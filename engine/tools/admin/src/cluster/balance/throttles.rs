@@ -9,7 +9,7 @@ use super::partition_move::Move;
 use crate::cluster::throttle::{OWN_ENTRY, OWN_RATE, RATES, REPLICAS};
 use crate::config::{self, Kind};
 use crate::offsets::Partition;
-use crate::view::warn;
+use crate::view::remark;
 use client::Cluster;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -163,6 +163,35 @@ async fn owners(
     }))
 }
 
+/// The ways in which `begin` would exceed `rate`, or leave a throttle behind.
+pub(super) async fn risks(
+    cluster: &mut Cluster,
+    moves: &[Move],
+    rate: u64,
+) -> Result<Vec<String>, String> {
+    let copying = moves.iter().filter(|one| !one.added().is_empty());
+    let mut brokers =
+        BTreeSet::from_iter(copying.flat_map(|one| [one.sources.clone(), one.added()].concat()));
+    brokers.retain(|id| cluster.address_of(*id).is_some());
+    let (now, mut risks) = (Throttles::read(cluster).await?, Vec::new());
+    let marks = [LEADER, FOLLOWER].map(|side| now.rate_marks(side));
+    for broker in brokers {
+        for (side, owner) in owners(cluster, broker, &marks).await?.into_iter().enumerate() {
+            let (name, list) = (RATES[side], REPLICAS[side]);
+            match owner {
+                Owner::Operator(theirs) if theirs.is_none_or(|theirs| theirs > rate) => risks.push(format!(
+                    "broker {broker} has its own {name}, so the moves may exceed --throttle; unset it first"
+                )),
+                Owner::Unset if now.0.values().all(|lists| lists[side].0.is_none()) => risks.push(format!(
+                    "every topic has {list}=*, so {name} would limit all replication of broker {broker} until you unset it"
+                )),
+                _ => {}
+            }
+        }
+    }
+    Ok(risks)
+}
+
 /// Throttles these moves. A broker that has an operator's rate keeps it.
 pub(super) async fn begin(
     cluster: &mut Cluster,
@@ -189,7 +218,7 @@ pub(super) async fn begin(
             if let Owner::Operator(theirs) = owner {
                 if theirs != Some(rate) {
                     let shown = theirs.map_or(String::new(), |rate| format!("={rate}"));
-                    warn(&format!(
+                    remark(&format!(
                         "broker {broker} already has {}{shown}, which applies instead of the balancer's throttle",
                         RATES[side]
                     ));
@@ -201,7 +230,7 @@ pub(super) async fn begin(
                 after.0.iter_mut().filter(|(_, lists)| lists[side].0.is_some()).collect();
             homes.sort_by_key(|(topic, _)| !topic.starts_with("__"));
             if homes.is_empty() {
-                warn(&format!(
+                remark(&format!(
                     "every topic has {}=*, so {} stays on broker {broker} until you unset it",
                     REPLICAS[side], RATES[side]
                 ));
