@@ -10,8 +10,9 @@ use client::NewRecord;
 use properties::text_file;
 use runtime::{clock, thread};
 use std::fs::File;
-use std::io::{BufRead, BufReader, IsTerminal, Read, Seek, SeekFrom};
+use std::io::{BufRead, BufReader, IsTerminal, Read, Seek};
 use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 const READ_BYTES: usize = 64 * 1024;
@@ -47,25 +48,43 @@ impl Input {
         Ok(Self { name, file, start })
     }
 
-    /// Whether `read` may be called again once its channel has closed.
-    pub(super) fn is_repeatable(&self) -> bool {
-        self.start.is_some()
-    }
-
     pub(super) fn is_terminal(&self) -> bool {
         self.file.is_terminal()
     }
 
-    /// Starts to read from the first record. The channel closes at the end of the input.
+    /// Starts to read. The channel closes at the end of the input.
     pub(super) fn read(&self, flags: &ProduceFlags) -> Result<Receiver<Chunk>, String> {
-        let failed = |error| format!("cannot read {}: {error}", self.name);
-        let mut source = self.file.try_clone().map_err(failed)?;
-        self.start.map(|start| source.seek(SeekFrom::Start(start))).transpose().map_err(failed)?;
-        start(self.name.clone(), source, flags)
+        start(self.name.clone(), self.duplicate()?, flags)
+    }
+
+    /// As `read`, without consuming the input. Only a regular file allows that.
+    pub(super) fn preview(&self, flags: &ProduceFlags) -> Result<Option<Receiver<Chunk>>, String> {
+        let Some(position) = self.start else { return Ok(None) };
+        start(self.name.clone(), Preview { file: self.duplicate()?, position }, flags).map(Some)
+    }
+
+    fn duplicate(&self) -> Result<File, String> {
+        self.file.try_clone().map_err(|error| format!("cannot read {}: {error}", self.name))
     }
 }
 
-fn start(name: String, source: File, flags: &ProduceFlags) -> Result<Receiver<Chunk>, String> {
+/// Reads a file without moving the position that its descriptors share.
+struct Preview {
+    file: File,
+    position: u64,
+}
+
+impl Read for Preview {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        self.file.read_at(buffer, self.position).inspect(|count| self.position += *count as u64)
+    }
+}
+
+fn start(
+    name: String,
+    source: impl Read + Send + 'static,
+    flags: &ProduceFlags,
+) -> Result<Receiver<Chunk>, String> {
     let (sender, receiver) = sync_channel(CHUNKS_QUEUED_MAX);
     let flags = flags.clone();
     let read = move || {

@@ -51,8 +51,11 @@ pub(super) async fn run(
         Question { may_prompt: !input.is_terminal(), ..Question::new(flags.confirmation.yes) };
     let mut check = (flags.format == Format::Json)
         .then(|| RestoreCheck::new(&flags.topic, (bootstrap, settings), started_ms));
-    if let Some(mut check) = check.take_if(|_| input.is_repeatable() && !question.has_flag) {
-        question.ask(&check.examine_all(input.read(&flags)?).await)?;
+    if let Some(whole) = check.as_mut().filter(|_| !question.has_flag)
+        && let Some(chunks) = input.preview(&flags)?
+    {
+        question.ask(&whole.examine_all(chunks).await)?;
+        check = None;
     }
     if input.is_terminal() {
         report("reading records from the terminal; press Ctrl-D to finish");

@@ -67,12 +67,15 @@ impl RestoreCheck {
         }
     }
 
-    /// The risks of a whole input. It returns once the channel has closed.
+    /// The risks of a whole input.
     pub(super) async fn examine_all(&mut self, chunks: Receiver<Chunk>) -> Vec<String> {
         let mut risks = Vec::new();
         // Writing reports the lines that cannot be read.
         for lines in chunks.iter().flatten() {
             risks.extend(self.examine(&lines).await);
+            if matches!(&self.values, Some(Ok(values)) if keeps_everything(values)) {
+                break;
+            }
         }
         risks
     }
@@ -143,7 +146,7 @@ impl RestoreCheck {
 
     /// `least_ms` and `most_ms` are the ages of the newest and of the oldest record.
     fn check_timestamps(&mut self, values: &Values, least_ms: i64, most_ms: i64) {
-        if values.get(TIMESTAMP_TYPE).is_some_and(|name| name == "LogAppendTime") {
+        if replaces_timestamps(values) {
             let effect = "the broker replaces the timestamps of the input";
             return self.add_risk(values, TIMESTAMP_TYPE, effect, "CreateTime");
         }
@@ -203,6 +206,18 @@ impl RestoreCheck {
             ));
         }
     }
+}
+
+/// Whether no input has a risk with these settings.
+fn keeps_everything(values: &Values) -> bool {
+    let limits = [RETENTION_MS, RETENTION_BYTES, BEFORE_MAX_MS, AFTER_MAX_MS];
+    limits.iter().all(|name| !exceeds(values, name, i64::MAX))
+        && !has_policy(values, "compact")
+        && !replaces_timestamps(values)
+}
+
+fn replaces_timestamps(values: &Values) -> bool {
+    values.get(TIMESTAMP_TYPE).is_some_and(|name| name == "LogAppendTime")
 }
 
 fn has_policy(values: &Values, policy: &str) -> bool {
