@@ -181,6 +181,22 @@ pub(super) fn find(name: &str) -> Result<Profile, String> {
     Profiles::load()?.get(name)
 }
 
+/// One risk for each environment variable that would replace a value of the current profile.
+fn overriding_variables(name: &str, profile: Profile) -> Vec<String> {
+    let variables = [
+        ("WEIR_BOOTSTRAP_SERVER", profile.bootstrap_server),
+        ("WEIR_COMMAND_CONFIG", profile.command_config),
+        ("WEIR_PROFILE", Some(name.to_owned())),
+    ];
+    let risk = |(variable, own): (&str, Option<String>)| {
+        let value = std::env::var(variable).ok().filter(|value| !value.is_empty())?;
+        (Some(value) != own).then(|| {
+            format!("{variable} overrides the current profile, so commands would not use {name}; unset the variable")
+        })
+    };
+    variables.into_iter().filter_map(risk).collect()
+}
+
 pub(super) fn run(verb: Verb) -> Result<(), String> {
     let mut profiles = Profiles::load()?;
     match verb {
@@ -207,18 +223,7 @@ pub(super) fn run(verb: Verb) -> Result<(), String> {
             print_line(&format!("{name}: saved in {}", profiles.path.display()));
         }
         Verb::Use { name: Some(name), confirmation, .. } => {
-            profiles.get(&name)?;
-            let variables = ["WEIR_BOOTSTRAP_SERVER", "WEIR_COMMAND_CONFIG", "WEIR_PROFILE"];
-            let overrides = |variable: &&str| {
-                std::env::var_os(variable).is_some_and(|text| !text.is_empty() && text != *name)
-            };
-            let risk = |variable| {
-                format!(
-                    "{variable} overrides the current profile, so commands would not use {name}; \
-                     unset the variable"
-                )
-            };
-            confirmation.ask(&Vec::from_iter(variables.into_iter().filter(overrides).map(risk)))?;
+            confirmation.ask(&overriding_variables(&name, profiles.get(&name)?))?;
             profiles.select(Some(&name))?;
             print_line(&format!("{name}: is the current profile"));
         }
