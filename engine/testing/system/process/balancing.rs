@@ -45,8 +45,8 @@ fn balance_shows_and_moves_the_large_replica_and_keeps_foreign_throttles() {
     let throttle = "leader.replication.throttled";
     text(at, &format!("config set topic big {throttle}.replicas=0:1,1:1"), "");
     text(at, &format!("config set broker 1 {throttle}.rate=7000000"), "");
-    assert!(failure(at, "cluster balance --execute --throttle 5MB", "").contains("may exceed"));
-    text(at, "cluster balance --execute --throttle 10MB", "");
+    assert!(failure(at, "cluster balance --execute --throttle 500kB", "").contains("may exceed"));
+    text(at, "cluster balance --execute --throttle 5MB", "");
     assert_eq!(replicas(at, "big").iter().filter(|ids| **ids == json!([1])).count(), 1);
     eventually("only the operator's throttles are left", || {
         let resources = ["topic big", "broker 1", "broker 2", "broker 3"];

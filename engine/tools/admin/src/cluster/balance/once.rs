@@ -288,7 +288,7 @@ async fn end_dry_run(
 async fn risks(
     cluster: &mut Cluster,
     args: &Balance,
-    Report { seen, cluster: model, plan, .. }: &Report<'_>,
+    report @ Report { seen, cluster: model, plan, .. }: &Report<'_>,
 ) -> Result<Vec<String>, String> {
     let mut risks = Vec::new();
     let refilled = args.without.iter().find(|id| seen.is_unfenced(**id) && !seen.is_cordoned(**id));
@@ -302,7 +302,8 @@ async fn risks(
         ));
     }
     if let Some(rate) = args.throttle {
-        risks.extend(throttles::risks(cluster, &Move::of(seen, model, plan), rate).await?);
+        let (moves, bytes) = (Move::of(seen, model, plan), report.bytes().unsigned_abs());
+        risks.extend(throttles::risks(cluster, (&moves, bytes), rate).await?);
     }
     Ok(risks)
 }

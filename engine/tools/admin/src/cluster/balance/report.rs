@@ -76,7 +76,7 @@ impl Report<'_> {
         all
     }
 
-    fn bytes(&self) -> i64 {
+    pub(super) fn bytes(&self) -> i64 {
         self.copying().values().map(|one| one.received).sum()
     }
 

@@ -163,10 +163,11 @@ async fn owners(
     }))
 }
 
-/// The ways in which `begin` would exceed `rate`, or leave a throttle behind.
+/// The ways in which `begin` would leave a throttle behind, or moves of this many bytes would exceed
+/// `rate`.
 pub(super) async fn risks(
     cluster: &mut Cluster,
-    moves: &[Move],
+    (moves, bytes): (&[Move], u64),
     rate: u64,
 ) -> Result<Vec<String>, String> {
     let copying = moves.iter().filter(|one| !one.added().is_empty());
@@ -179,7 +180,7 @@ pub(super) async fn risks(
         for (side, owner) in owners(cluster, broker, &marks).await?.into_iter().enumerate() {
             let (name, list) = (RATES[side], REPLICAS[side]);
             match owner {
-                Owner::Operator(theirs) if theirs.is_none_or(|theirs| theirs > rate) => risks.push(format!(
+                Owner::Operator(theirs) if bytes > rate && theirs.is_none_or(|theirs| theirs > rate) => risks.push(format!(
                     "broker {broker} has its own {name}, so the moves may exceed --throttle; unset it first"
                 )),
                 Owner::Unset if now.0.values().all(|lists| lists[side].0.is_none()) => risks.push(format!(
