@@ -300,6 +300,14 @@ def acls(image, _site):
             "patternType=LITERAL)`:\n"
             "\t(principal=User:a, host=*, operation=READ, permissionType=ALLOW)\n"
         )
+        useless = f"{add} --allow-principal User:d --operation Read --topic 'hr-*'"
+        assert "add --force" in sh.run(useless, 1).stderr and "User:d" not in sh("weir acl list")
+        sh(f"{useless} --force")
+        sh("weir topic create t")
+        alter = f"kafka-configs {SERVER} --alter --topic t --add-config segment.ms=700000"
+        assert "add --force" in sh.run(f"{alter} --delete-config retension.ms", 1).stderr
+        assert "700000" not in sh("weir config describe topic t")
+        sh(f"{alter} --delete-config retension.ms --force")
 
 
 def reset_offsets(image, _site):
