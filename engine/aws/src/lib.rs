@@ -10,6 +10,7 @@ mod host;
 mod role;
 pub mod signing;
 pub mod source;
+pub mod xml;
 
 pub use default_chain::find_access_key;
 pub use host::{IssueError, Issued};

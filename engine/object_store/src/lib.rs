@@ -24,7 +24,6 @@ mod s3_documents;
 mod store;
 #[cfg(test)]
 mod tests;
-mod xml;
 
 pub use checksum::crc32c_of_pieces;
 pub use config::StoreConfig;
@@ -37,5 +36,5 @@ pub use store::Store;
 /// The parts of the S3 protocol that a server needs too.
 pub mod protocol {
     pub use crate::checksum::{CRC32C_HEADER, MD5_HEADER, crc32c_of, md5_of};
-    pub use crate::xml::Document;
+    pub use aws::xml::Document;
 }

@@ -5,7 +5,7 @@
 
 use crate::config::{ENDPOINT, REGION};
 use crate::error::{ErrorKind, Failure};
-use crate::xml::Document;
+use aws::xml::Document;
 use http::incoming::Head;
 
 /// Returns the text if it is a short name, as error codes and regions are.

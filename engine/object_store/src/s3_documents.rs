@@ -1,7 +1,7 @@
 //! The XML documents of listings and bulk deletes.
 
 use crate::object::Listed;
-use crate::xml::Document;
+use aws::xml::Document;
 
 /// One page of a listing, with whole keys.
 #[derive(Default)]

@@ -45,11 +45,13 @@ impl Document {
         }
     }
 
-    pub(crate) fn root(&self) -> &str {
+    /// The name of the root element.
+    pub fn root(&self) -> &str {
         self.0.last().map_or("", |(path, _)| path)
     }
 
-    pub(crate) fn elements(&self) -> impl Iterator<Item = (&str, &str)> {
+    /// The path and the text of each element.
+    pub fn elements(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(path, text)| (path.as_str(), text.as_str()))
     }
 
@@ -59,7 +61,7 @@ impl Document {
     }
 
     /// The text of the first element with this name, at any depth.
-    pub(crate) fn named(&self, name: &str) -> Option<&str> {
+    pub fn named(&self, name: &str) -> Option<&str> {
         let mut elements = self.elements();
         elements.find(|(path, _)| path.rsplit('/').next() == Some(name)).map(|(_, text)| text)
     }
