@@ -158,9 +158,11 @@ fn cpu_quota_by(read: Read<'_>) -> Option<usize> {
 
 fn memory_limit_by(read: Read<'_>) -> Option<usize> {
     lowest_limit(read, "memory", |read_file| {
-        let bytes = read_file("memory.max").or_else(|| read_file("memory.limit_in_bytes"))?;
+        // Above `memory.high`, the kernel stalls the process instead of killing it.
+        let files = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+        let limits = files.into_iter().filter_map(|file| read_file(file)?.trim().parse().ok());
         // Cgroup v1 represents "no limit" as a huge number.
-        bytes.trim().parse().ok().filter(|bytes| *bytes < isize::MAX as usize / 2)
+        limits.filter(|bytes| *bytes < isize::MAX as usize / 2).min()
     })
 }
 
@@ -225,6 +227,12 @@ mod tests {
         let files =
             [("a/b/memory.max", "max"), ("a/memory.max", "500"), ("a/b/cpu.max", "300 100")];
         assert_eq!(limits("0::/a/b\n", &files), (Some(3), Some(500)));
+        for (high, expected) in [("max", 500), ("400", 400), ("600", 500)] {
+            for file in ["a/memory.high", "a/b/memory.high"] {
+                let files = [&files[..], &[(file, high)]].concat();
+                assert_eq!(limits("0::/a/b\n", &files).1, Some(expected));
+            }
+        }
         let groups = "4:memory:/a\n3:cpu,cpuacct:/a\n2:cpuset:/b\n0::/\n";
         let none = [
             ("memory/a/memory.limit_in_bytes", "9223372036854771712"),

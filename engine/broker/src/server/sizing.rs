@@ -66,7 +66,8 @@ pub(crate) fn fit(config: &mut Config, host: &Host) -> Result<Fitted, String> {
         let fewer = if shards > 1 { ", or lower weir.shards" } else { "" };
         return Err(format!(
             "the memory limit of {} MiB is too low: with weir.shards={shards} the broker needs at \
-             least {} MiB; raise the limit (Docker's --memory, systemd's MemoryMax){fewer}",
+             least {} MiB; raise the limit (Docker's --memory, systemd's MemoryMax and \
+             MemoryHigh){fewer}",
             host.memory_bytes / MIB,
             (fixed + SPARE_BYTES_MIN).div_ceil(MIB)
         ));
@@ -163,7 +164,7 @@ fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) ->
         warnings.retain(|warning| !warning.starts_with(cache));
         warnings.push(format!(
             "{cache} is reduced to {most} for each of {shards} shards, because more would take \
-             over half of the memory limit (memory.max)."
+             over half of the memory limit (memory.max or memory.high)."
         ));
         config.tail_cache_bytes = most;
         config.derived.insert(cache, most.to_string());
