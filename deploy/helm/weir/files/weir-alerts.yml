@@ -276,11 +276,21 @@ groups:
 
   - name: weir-clients
     rules:
-      # Transaction markers can leave a caught-up group a few offsets behind indefinitely.
+      # Transaction markers can leave a caught-up group a few offsets behind in every partition, so
+      # the sums omit three offsets of each partition, or one if the group has no members.
       - alert: WeirConsumerLag
         expr: |
-          max by (job, group, topic) (
-            weir_group_lag_seconds > 300 and weir_group_lag_records > 10
+          max by (job, group, topic) (weir_group_lag_seconds > 300)
+          and
+          (
+            max by (job, group, topic) (weir_group_lag_records and weir_group_lag_seconds > 300) > 10
+            or
+            sum by (job, group, topic) (weir_group_lag_records - 3 > 0 and weir_group_lag_seconds > 300) > 10
+            or
+            (
+              sum by (job, group, topic) (weir_group_lag_records - 1 > 0 and weir_group_lag_seconds > 300) > 10
+              unless on (job, group) weir_group_members > 0
+            )
           )
         for: 10m
         labels:
@@ -293,7 +303,7 @@ groups:
       # ignores groups that keep their offsets outside Kafka.
       - alert: WeirPartitionUncommitted
         expr: |
-          max by (job, group, topic) (
+          sum by (job, group, topic) (
             max by (job, group, topic, partition) (weir_group_uncommitted_records)
             - min by (job, group, topic, partition) (min_over_time(weir_group_uncommitted_records[1d]))
           ) > 10
@@ -302,7 +312,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Group {{ $labels.group }} has committed no offset in a partition of {{ $labels.topic }} of {{ $labels.job }} that has {{ $value }} new records."
+          summary: "Group {{ $labels.group }} has committed no offset in partitions of {{ $labels.topic }} of {{ $labels.job }} that have {{ $value }} new records."
           runbook_url: docs/operations/alerts.md#weirpartitionuncommitted
 
       # One offset can be a transaction marker. The last term finds a consumer that has reset its

@@ -48,6 +48,20 @@ def lag(seconds, records):
     }
 
 
+def wide(members, **metrics):
+    """A group with this number of members has the same series in each of 48 partitions."""
+    labels = f'{A},group="g",topic="t"'
+    return {f'weir_group_members{{{A},group="g"}}': f"{members}x{MINUTES}"} | {
+        f'weir_group_{name}{{{labels},partition="{partition}"}}': values
+        for name, values in metrics.items()
+        for partition in range(48)
+    }
+
+
+def wide_lag(members, seconds, records):
+    return wide(members, lag_seconds=seconds, lag_records=f"{records}x{MINUTES}")
+
+
 def uncommitted(records, commits=True):
     """The group has no offset in partition 0. If it commits at all, it has one in partition 1."""
     other = {f'weir_group_offset{{{A},group="g",topic="t",partition="1"}}': ONE} if commits else {}
@@ -163,6 +177,18 @@ CASES = {
     "a stopped group": (lag(rising(60), 500), "WeirConsumerLag"),
     "a fast group between commits": (lag(f"5x{MINUTES}", 5_000_000), None),
     "a group behind a transaction marker": (lag(rising(60), 1), None),
+    "a dead group on a wide topic": (wide_lag(0, rising(60), 10), "WeirConsumerLag"),
+    "a dead group on a wide, quiet topic": (wide_lag(0, rising(60), 2), "WeirConsumerLag"),
+    "a stuck group on a wide topic": (wide_lag(4, rising(60), 10), "WeirConsumerLag"),
+    "a finished job behind a marker in each partition": (wide_lag(0, rising(60), 1), None),
+    "a group behind three markers in each partition": (wide_lag(4, rising(60), 3), None),
+    "a fast group on a wide topic": (wide_lag(4, f"5x{MINUTES}", 5_000), None),
+    "a group on a wide topic restarts": (wide_lag(0, "0x110 60+60x9", 10), None),
+    "many partitions without a commit get a few records": (
+        wide(0, uncommitted_records="0x90 5x30")
+        | {f'weir_group_offset{{{A},group="g",topic="t",partition="48"}}': ONE},
+        "WeirPartitionUncommitted",
+    ),
     "a partition without a commit gets records": (
         uncommitted("0x90 500x30"),
         "WeirPartitionUncommitted",
