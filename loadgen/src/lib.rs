@@ -105,6 +105,7 @@ fn dispatch_with_junit(cli: Cli) -> Result<ExitStatus, Failure> {
 
 /// Runs the program with the arguments of this process.
 pub fn main() -> ExitCode {
+    launcher::process_list::mask_secrets();
     if let Some(code) = embedded::serve_if_requested().or_else(sink::serve_if_requested) {
         return code;
     }

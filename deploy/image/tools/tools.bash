@@ -6,6 +6,25 @@
 set -uo pipefail
 export LC_ALL=C
 
+# Every user can read a script's arguments, and bash cannot change them. A script that has a
+# NAME=VALUE argument therefore starts again, with the original in its environment.
+listed=() originals=() passed=()
+for argument; do
+  variable=WEIR_TOOL_ARGUMENT_${#listed[@]}
+  originals+=("${!variable-$argument}")
+  if [[ ! -v $variable && $argument =~ ^(-[^=]*=[^=]*=|[^-=][^=]*=). ]]; then
+    passed+=("$variable=$argument")
+    argument="${BASH_REMATCH[1]}***"
+  fi
+  listed+=("$argument")
+done
+if ((${#passed[@]})); then
+  export "${passed[@]}"
+  exec "$BASH" -- "$0" "${listed[@]}"
+fi
+set -- "${originals[@]}"
+unset listed originals passed argument variable "${!WEIR_TOOL_ARGUMENT_@}"
+
 tool=${0##*/}
 # The separator of the fields that `rows` prints. Unlike a tab, it preserves empty fields in `read`.
 readonly FIELD=$'\037'

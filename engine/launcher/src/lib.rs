@@ -1,10 +1,12 @@
-//! What `weir` and loadgen share of a program: `weir serve`, usage errors, man pages and the version.
+//! What `weir` and loadgen share of a program: `weir serve`, usage errors, man pages, the version
+//! and the entry in the process list.
 //!
 //! In: arguments. Out: a running broker and an exit code. Never: broker logic, or a crate of
 //! `engine/tools`.
 #![forbid(unsafe_code)]
 
 pub mod man;
+pub mod process_list;
 mod readiness;
 pub mod serve;
 pub mod usage;

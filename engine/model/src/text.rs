@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::ops::Range;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 /// The text that replaces a secret.
 pub const REDACTED: &str = "***";
@@ -92,6 +94,34 @@ pub fn redacted(argument: &str) -> String {
         position = position.max(range.end);
     }
     result + &argument[position..]
+}
+
+/// A command line with an asterisk for each byte of its secrets. Every argument keeps its length.
+#[must_use]
+pub fn masked(arguments: &[OsString]) -> Vec<OsString> {
+    let mut follows_secret_flag = false;
+    let mask = |argument: &OsString| {
+        let mut bytes = argument.as_bytes().to_vec();
+        let chunks = bytes.utf8_chunks();
+        let text: String = chunks
+            .map(|part| part.valid().to_owned() + &"_".repeat(part.invalid().len()))
+            .collect();
+        // A password may contain what looks like the next flag of a list.
+        let assigned = text.match_indices('=').find_map(|(at, _)| secret_value(&text, at));
+        let rest = if follows_secret_flag { Some(0) } else { assigned.map(|value| value.start) };
+        for range in secret_ranges(&text).into_iter().chain(rest.map(|start| start..text.len())) {
+            bytes[range].fill(b'*');
+        }
+        follows_secret_flag = text.starts_with("--") && awaits_secret(&text);
+        OsString::from_vec(bytes)
+    };
+    arguments.iter().map(mask).collect()
+}
+
+/// Whether an argument is only the name of a secret, whose value is then the next argument.
+fn awaits_secret(argument: &str) -> bool {
+    let name = argument.trim_end_matches('=');
+    name.contains(['-', '.']) && name.chars().all(is_name_character) && is_secret_name(name)
 }
 
 /// Whether an argument has [`REDACTED`] in the place of a secret.
@@ -201,6 +231,11 @@ impl Secrets {
         secrets
     }
 
+    /// Takes each of these values for a secret.
+    pub fn of_values(values: impl IntoIterator<Item = String>) -> Self {
+        Self(values.into_iter().filter(|value| !value.is_empty()).collect())
+    }
+
     /// Adds the secrets in these arguments, including a value that follows its name separately.
     pub fn extend(&mut self, arguments: impl IntoIterator<Item = impl AsRef<std::ffi::OsStr>>) {
         let mut follows_secret_name = false;
@@ -210,10 +245,7 @@ impl Secrets {
                 self.insert(&argument);
             }
             secret_ranges(&argument).into_iter().for_each(|range| self.insert(&argument[range]));
-            let name = argument.trim_end_matches('=');
-            follows_secret_name = name.contains(['-', '.'])
-                && name.chars().all(is_name_character)
-                && is_secret_name(name);
+            follows_secret_name = awaits_secret(&argument);
         }
     }
 
@@ -313,6 +345,26 @@ mod tests {
     }
 
     #[test]
+    fn masking_replaces_each_byte_of_a_secret_and_keeps_the_other_arguments() {
+        let words = |line: &[u8]| {
+            let words = line.split(|byte| *byte == b'|');
+            words.map(|word| OsString::from_vec(word.to_vec())).collect::<Vec<_>>()
+        };
+        for (line, expected) in [
+            (&b"--add-scram|S=[name=a,password=b]"[..], "--add-scram|S=[name=a,password=**"),
+            (b"--ssl.key.password|--a|--node.id|1", "--ssl.key.password|***|--node.id|1"),
+            (b"--override=ssl.key.password=a --b", "--override=ssl.key.password=*****"),
+            (b"-Xsasl.password=\xff\xc3\xa4|t", "-Xsasl.password=***|t"),
+            (b"-X|sasl.jaas.config=M a=\"b\";", "-X|sasl.jaas.config=********"),
+            (b"--schema-registry|https://a:bc@h/", "--schema-registry|https://a:**@h/"),
+            (b"consume|password-resets|--follow", "consume|password-resets|--follow"),
+            (b"--password-file|a|--token-file=b", "--password-file|a|--token-file=b"),
+        ] {
+            assert_eq!(masked(&words(line)), words(expected.as_bytes()));
+        }
+    }
+
+    #[test]
     fn redacting_a_message_replaces_only_the_secrets_from_the_arguments() {
         let secrets =
             Secrets::of(["--secret", "a", "sasl.jaas.config=M required user_u=\"p\tq\";"]);
@@ -327,6 +379,7 @@ mod tests {
             let piece = |digit| pieces[number / pieces.len().pow(digit) % pieces.len()];
             let text: String = (0..4).map(piece).collect();
             let _ = Secrets::of([&text]).redact(&redacted(&text));
+            assert_eq!(masked(&[text.clone().into()])[0].len(), text.len());
         }
     }
 }

@@ -8,6 +8,7 @@
 
 pub mod allocations;
 pub mod answers;
+pub mod arguments;
 mod atomics;
 pub mod blocking;
 pub mod budget;

@@ -374,12 +374,11 @@ fn spawn_broker(data: &Path, settings: &[String]) -> Result<Child, Failure> {
     let program = std::env::current_exe().map_err(start_failure)?;
     let is_set = |name: &str| settings.iter().step_by(2).any(|setting| setting == name);
     let defaults = DEFAULT_SETTINGS.into_iter().filter(|[name, _]| !is_set(name));
-    Command::new(program)
-        .arg(SUBCOMMAND)
-        .arg("--log.dirs")
-        .arg(data)
-        .args(defaults.flatten())
-        .args(settings)
+    let mut arguments = vec![SUBCOMMAND.into(), "--log.dirs".into(), data.into()];
+    arguments.extend(defaults.flatten().map(Into::into).chain(settings.iter().map(Into::into)));
+    let mut command = Command::new(program);
+    launcher::process_list::pass_arguments(&mut command, &arguments);
+    command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

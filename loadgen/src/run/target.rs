@@ -230,7 +230,7 @@ impl Target {
             }
             Action::PowerCut => self.cut_power(fault.long, running).await,
             Action::Exec(command) => {
-                let child = Command::new("sh").args(["-c", command]).spawn();
+                let child = shell(command).spawn();
                 let command = redacted(command);
                 let mut child = child.map_err(|error| format!("sh -c {command:?}: {error}"))?;
                 loop {
@@ -249,6 +249,15 @@ impl Target {
             }
         }
     }
+}
+
+/// The shell that runs the command of a fault. It reads the command from its environment, because
+/// other users can read its arguments.
+fn shell(command: &str) -> Command {
+    let mut shell = Command::new("sh");
+    let script = r#"eval "unset WEIR_FAULT_COMMAND; $WEIR_FAULT_COMMAND""#;
+    shell.args(["-c", script]).env("WEIR_FAULT_COMMAND", command);
+    shell
 }
 
 /// Waits for `duration` or until the load ends. Returns an error if the load ended significantly

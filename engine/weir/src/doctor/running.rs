@@ -10,6 +10,8 @@ use super::job::Job;
 use super::report::parse_findings;
 use clap::ArgMatches;
 use clap::parser::ValueSource;
+use launcher::process_list;
+use runtime::arguments;
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -38,8 +40,6 @@ pub(super) enum Choice {
 struct Node {
     pid: u32,
     uid: u32,
-    /// The arguments after `serve`.
-    arguments: Vec<OsString>,
 }
 
 fn proc_path(pid: impl std::fmt::Display, file: &str) -> PathBuf {
@@ -47,21 +47,15 @@ fn proc_path(pid: impl std::fmt::Display, file: &str) -> PathBuf {
 }
 
 fn strings(pid: u32, file: &str) -> std::io::Result<Vec<OsString>> {
-    let bytes = fs::read(proc_path(pid, file))?;
-    let items = bytes.strip_suffix(b"\0").unwrap_or(&bytes).split(|byte| *byte == 0);
-    Ok(items.map(|item| OsStr::from_bytes(item).to_owned()).collect())
+    arguments::strings_in(&proc_path(pid, file))
 }
 
 impl Node {
     fn of(pid: u32) -> Option<Self> {
         let line = strings(pid, "cmdline").ok()?;
-        let [program, verb, arguments @ ..] = &line[..] else { return None };
+        let [program, verb, ..] = &line[..] else { return None };
         let uid = fs::metadata(proc_path(pid, "")).ok()?.uid();
-        (Path::new(program).file_name()? == "weir" && verb == "serve").then(|| Self {
-            pid,
-            uid,
-            arguments: arguments.to_vec(),
-        })
+        (Path::new(program).file_name()? == "weir" && verb == "serve").then_some(Self { pid, uid })
     }
 
     /// Whether a link in /proc is the same as this process's, or `None` if it is unreadable.
@@ -82,20 +76,23 @@ impl Node {
     #[expect(clippy::disallowed_types, reason = "the environment is replaced with the node's")]
     fn check(&self, args: &ArgMatches) -> std::io::Result<Vec<Finding>> {
         let mut command = std::process::Command::new(std::env::current_exe()?);
-        command.args(["doctor", &format!("--{ADOPTED}={}", self.pid)]);
+        let mut line = vec!["doctor".into(), format!("--{ADOPTED}={}", self.pid).into()];
         for id in ["timeout", "bundle"] {
             let is_given = args.value_source(id) == Some(ValueSource::CommandLine);
             for value in args.get_raw(id).into_iter().flatten().filter(|_| is_given) {
                 let mut flag = OsString::from(format!("--{id}="));
                 flag.push(value);
-                command.arg(flag);
+                line.push(flag);
             }
         }
-        command.args(&self.arguments).current_dir(proc_path(self.pid, "cwd")).env_clear();
+        // The process list has masks in place of the secrets.
+        line.extend(arguments::of_process(self.pid)?.into_iter().skip(2));
+        command.current_dir(proc_path(self.pid, "cwd")).env_clear();
         for entry in strings(self.pid, "environ")? {
             let mut parts = entry.as_bytes().splitn(2, |byte| *byte == b'=').map(OsStr::from_bytes);
             command.envs(parts.next().zip(parts.next()));
         }
+        process_list::pass_arguments(&mut command, &line);
         let output = command.stderr(Stdio::inherit()).output()?;
         let ended = || std::io::Error::other(format!("their check ended with {}", output.status));
         parse_findings(&output.stdout).ok_or_else(ended)
