@@ -25,10 +25,18 @@ pub(crate) struct Secret {
     key: [u8; 32],
 }
 
-impl Default for Secret {
-    /// An all-zero key, which is sufficient between processes on one machine.
-    fn default() -> Self {
-        Self { path: None, key: [0; 32] }
+impl Secret {
+    fn of(text: &[u8], path: Option<PathBuf>) -> Self {
+        let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, text);
+        Self { path, key: digest.as_ref().try_into().expect("SHA-256 has 32 bytes") }
+    }
+
+    /// A random secret, and the text that its file would have.
+    pub(crate) fn generate() -> (Self, String) {
+        let mut bytes = [0_u8; 32];
+        aws_lc_rs::rand::fill(&mut bytes).expect("the system has a secure random source");
+        let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        (Self::of(text.as_bytes(), None), text)
     }
 }
 
@@ -51,9 +59,7 @@ impl std::str::FromStr for Secret {
                  `openssl rand -hex 32`"
             ));
         }
-        let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, secret);
-        let key = digest.as_ref().try_into().expect("SHA-256 has 32 bytes");
-        Ok(Self { path: Some(path.into()), key })
+        Ok(Self::of(secret, Some(path.into())))
     }
 }
 

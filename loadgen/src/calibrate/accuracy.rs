@@ -8,11 +8,12 @@ use crate::options::flags::parse_run;
 use crate::report::output::{Output, pretty};
 use crate::run::execute::execute;
 use crate::run::target::Target;
+use crate::secure_channel::Secret;
 use crate::session::Session;
 use crate::statistics::median;
 use crate::terminal::print_line;
 use serde_json::{Value, json};
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 
 const TOLERANCE: f64 = 0.05;
@@ -28,9 +29,13 @@ struct Agent {
 }
 
 impl Agent {
-    fn start() -> std::io::Result<Self> {
+    fn start(secret: &str) -> std::io::Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["agent", "--listen", "127.0.0.1:0"]).stdin(Stdio::null());
+        command.args(["agent", "--listen", "127.0.0.1:0", "--secret", "/dev/stdin"]);
+        let (input, mut writer) = std::io::pipe()?;
+        writer.write_all(secret.as_bytes())?;
+        drop(writer);
+        command.stdin(input);
         let mut agent =
             Self { child: command.stdout(Stdio::piped()).spawn()?, address: String::new() };
         let mut line = String::new();
@@ -72,7 +77,7 @@ fn figure(result: &Value, path: &str) -> Option<f64> {
 
 async fn check(
     case: &Case,
-    agents: Option<String>,
+    agents: Option<(String, Secret)>,
     session: &Session,
     dir: &std::path::Path,
 ) -> Result<Vec<Checked>, Failure> {
@@ -85,7 +90,8 @@ async fn check(
     let broker = Target::of(&run)?;
     link.lead_to(broker.servers().parse().map_err(|_| Failure::own("the broker has no address"))?);
     run.broker_config.clear();
-    (run.bootstrap_server, run.agents) = (Some(link.address.to_string()), agents);
+    run.bootstrap_server = Some(link.address.to_string());
+    (run.agents, run.agents_secret) = agents.unzip();
     let result = json!(execute(&run, &Target::of(&run)?, session, dir).await?);
     let number = |(path, truth): (String, f64)| {
         let reported = figure(&result, &path);
@@ -118,7 +124,8 @@ pub(super) async fn run(
             names.join(", ")
         )));
     }
-    let started: Result<Vec<Agent>, _> = (0..2).map(|_| Agent::start()).collect();
+    let (secret, text) = Secret::generate();
+    let started: Result<Vec<Agent>, _> = (0..2).map(|_| Agent::start(&text)).collect();
     let agents =
         started.map_err(|error| Failure::own(format!("cannot start an agent: {error}")))?;
     let addresses = agents.iter().map(|agent| &*agent.address).collect::<Vec<_>>().join(",");
@@ -129,7 +136,8 @@ pub(super) async fn run(
         while attempts == 0 || attempts < ATTEMPTS && figures.iter().any(|one| !one.is_right) {
             attempts += 1;
             let dir = output.subdirectory(&format!("{name}-{attempts}"))?;
-            figures = check(case, has_agents.then(|| addresses.clone()), session, &dir).await?;
+            let agents = has_agents.then(|| (addresses.clone(), secret.clone()));
+            figures = check(case, agents, session, &dir).await?;
             if session.is_interrupted() {
                 return Ok(ExitStatus::Interrupted);
             }

@@ -124,7 +124,7 @@ pub(crate) struct Args {
     /// only coordinates them
     #[arg(long, value_name = "HOST:PORT", help_heading = "Cluster")]
     pub(crate) agents: Option<String>,
-    /// File with the secret shared with the agents (agent --secret)
+    /// File with the secret shared with the agents (agent --secret). --agents requires it
     #[arg(
         long,
         env = variable("LOADGEN_AGENTS_SECRET"),

@@ -164,6 +164,7 @@ mod tests {
             ("--consumers 0 --assert e2e.p99<=5ms", "--consumers"),
             ("--acks 0 --assert produce.p99<=5ms", "--acks"),
             ("--agents a:1", "--bootstrap-server"),
+            ("--agents a:1 --bootstrap-server x:1", "--agents-secret"),
             (&format!("--client-id {}", "x".repeat(40_000)), "--client-id"),
             ("--topic-config x", "KEY=VALUE"),
             ("--consume-rate 5k --consumer-delay 1ms", "--consumer-delay"),

@@ -183,6 +183,12 @@ impl Args {
         if self.agents.is_some() && self.bootstrap_server.is_none() {
             return wrong("--agents requires a --bootstrap-server that the agents can reach");
         }
+        if self.agents.is_some() && self.agents_secret.is_none() {
+            return wrong(
+                "--agents requires --agents-secret FILE, with the secret that the agents were \
+                 started with or have printed",
+            );
+        }
         Ok(())
     }
 

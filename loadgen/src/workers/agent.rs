@@ -62,7 +62,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, default_value = "127.0.0.1:9400", value_name = "HOST:PORT")]
     listen: String,
     /// File with a shared secret that authenticates and encrypts connections (openssl rand -hex 32
-    /// > FILE). Required unless the agent listens on a loopback address
+    /// > FILE). Without it, an agent on a loopback address generates a secret and prints it
     #[arg(long, env = "LOADGEN_AGENTS_SECRET", value_name = "FILE")]
     secret: Option<Secret>,
 }
@@ -205,11 +205,16 @@ pub(crate) async fn serve(args: AgentArgs, session: Session) -> Result<ExitStatu
                 .to_owned(),
         ));
     }
-    let secret = args.secret.clone().unwrap_or_default();
     let listener = Listener::bind(address, false).map_err(|error| usage(error.to_string()))?;
     let local = listener.local_address().map_err(|error| usage(error.to_string()))?;
     let say = |text: String| print_line(&text);
     say(format!("listening on {local}"));
+    let secret = args.secret.clone().unwrap_or_else(|| {
+        let (secret, text) = Secret::generate();
+        say(format!("secret: {text}"));
+        say(format!("save the secret in a FILE, and pass --agents {local} --agents-secret FILE"));
+        secret
+    });
     let waiting: Rc<RefCell<VecDeque<Socket>>> = Rc::default();
     spawn({
         let waiting = Rc::clone(&waiting);
@@ -498,11 +503,11 @@ fn addresses(agents: &str) -> Vec<String> {
 }
 
 async fn connect(address: &str, args: &Args) -> Result<Rc<Channel>, String> {
-    let secret = args.agents_secret.clone().unwrap_or_default();
+    let secret = args.agents_secret.as_ref().expect("validation requires it with --agents");
     let opened = async {
         let resolved = names::first_blocking(address).map_err(|error| error.to_string())?;
         let socket = Socket::connect(resolved).await.map_err(|error| error.to_string())?;
-        Channel::open(socket, &secret).await
+        Channel::open(socket, secret).await
     };
     within(RESPONSE_TIMEOUT, opened).await.ok_or("the request timed out")?.map(Rc::new)
 }

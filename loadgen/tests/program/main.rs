@@ -9,6 +9,7 @@ mod experiments;
 mod msk_iam;
 mod plan;
 mod reports;
+mod secrets;
 
 use common::{loadgen, result, start_broker, start_broker_at, temporary, words};
 use runtime::fs::TemporaryDir;
@@ -405,8 +406,12 @@ fn loadgen_and(args: &[&str], output: &TemporaryDir, then: impl FnOnce(u32)) -> 
     Output { stderr: message.into_bytes(), ..output }
 }
 
+/// Any file that is long enough can be the secret.
+const SECRET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
+
 fn agent() -> (Process, String) {
-    Process::listening(common::program().args(["agent", "--listen", "127.0.0.1:0"])).unwrap()
+    let args = ["agent", "--listen", "127.0.0.1:0", "--secret", SECRET];
+    Process::listening(common::program().args(args)).unwrap()
 }
 
 #[test]
@@ -418,6 +423,7 @@ fn results_of_several_agents_add_up() {
     let addresses: Vec<_> = agents.iter().map(|(_, address)| address.as_str()).collect();
     let addresses = addresses.join(",");
     let mut args = vec!["--bootstrap-server", &broker.address, "--agents", &addresses];
+    args.extend(["--agents-secret", SECRET]);
     args.extend(words("--rate 3000 --partitions 4 --producers 3 --consumers 3 --duration 2s --warmup 300ms --quiet"));
     let output = loadgen(&args, &dir);
     let text = String::from_utf8_lossy(&output.stdout).into_owned()
@@ -433,7 +439,7 @@ fn results_of_several_agents_add_up() {
     assert_eq!(json["agents"].as_array().unwrap().len(), 2);
     // The error names an unreachable agent.
     let gone = ["--bootstrap-server", &broker.address, "--agents", "127.0.0.1:1", "--quiet"];
-    let output = loadgen(&gone, &dir);
+    let output = loadgen(&[&gone[..], &["--agents-secret", SECRET]].concat(), &dir);
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     // Exit code 8 attributes the failure to loadgen rather than to the cluster.
     assert!(output.status.code() == Some(8) && text.contains("agent 127.0.0.1:1"), "{text}");
@@ -456,6 +462,7 @@ fn killed_agent_still_yields_a_report_and_agents_survive_malformed_input() {
     let addresses = format!("{},{}", dies.1, stays.1);
     let mut dies = dies.0;
     let mut args = vec!["--bootstrap-server", &servers, "--agents", &addresses];
+    args.extend(["--agents-secret", SECRET]);
     args.extend(words("--rate 1000 --partitions 4 --producers 2 --consumers 2 --duration 4s --warmup 300ms --drain-timeout 1s"));
     let output = loadgen_and(&args, &dir, |_| {
         let _ = dies.kill();

@@ -102,12 +102,12 @@ fn coordinator_and_agent_sign_with_their_own_keys_and_print_no_secret() {
              sasl.{side}.callback.handler.class=software.amazon.msk.auth.iam.{handler}CallbackHandler"
         );
         std::fs::write(dir.path().join("client"), properties).unwrap();
-        let (_agent, agent) =
-            Process::listening(with_key("AGENT").args(words("agent --listen 127.0.0.1:0")))
-                .unwrap();
+        let args = ["agent", "--listen", "127.0.0.1:0", "--secret", crate::SECRET];
+        let (_agent, agent) = Process::listening(with_key("AGENT").args(args)).unwrap();
+        std::fs::copy(crate::SECRET, dir.path().join("secret")).unwrap();
         let line = format!(
             "--bootstrap-server {address} --agents {agent} --command-config client \
-             --num-records 100 --consumers 0"
+             --agents-secret secret --num-records 100 --consumers 0"
         );
         for key in ["COORDINATOR", "DENIED"] {
             let output = with_key(key).current_dir(dir.path()).args(words(&line)).output().unwrap();
