@@ -146,6 +146,15 @@ pub async fn serve<F: Future<Output = Response> + 'static>(
     options: Options,
     respond: impl Fn(Result<Received, InvalidRequest>) -> F + Clone + 'static,
 ) {
+    serve_by_socket(listener, options, move |request, _| respond(request)).await;
+}
+
+/// Like [`serve`], for responses that depend on the addresses of the connection.
+pub async fn serve_by_socket<F: Future<Output = Response> + 'static>(
+    listener: &Listener,
+    options: Options,
+    respond: impl Fn(Result<Received, InvalidRequest>, &Socket) -> F + Clone + 'static,
+) {
     let mut open: Vec<Weak<Connection>> = Vec::new();
     loop {
         match listener.accept().await {
@@ -183,7 +192,7 @@ fn make_room(open: &mut Vec<Weak<Connection>>, options: &Options) -> bool {
 async fn exchange<F: Future<Output = Response>>(
     connection: Rc<Connection>,
     options: Options,
-    respond: impl Fn(Result<Received, InvalidRequest>) -> F,
+    respond: impl Fn(Result<Received, InvalidRequest>, &Socket) -> F,
 ) {
     let receiving = receive(&connection.socket, options.head_bytes_max);
     let request = match timer::within(RECEIVE_TIMEOUT, receiving).await {
@@ -194,7 +203,7 @@ async fn exchange<F: Future<Output = Response>>(
     };
     connection.has_request.set(true);
     let is_head = request.as_ref().is_ok_and(|request| request.method == "HEAD");
-    let mut pieces = Box::pin(respond(request)).await.encode(!is_head);
+    let mut pieces = Box::pin(respond(request, &connection.socket)).await.encode(!is_head);
     timer::within(options.send_timeout, connection.socket.send(&mut pieces)).await;
 }
 

@@ -96,19 +96,7 @@ impl Listener {
     /// # Errors
     /// As getsockname(2).
     pub fn local_address(&self) -> io::Result<SocketAddr> {
-        if self.is_simulated {
-            return with_simulation(|simulation| simulation.local_address(self.fd))
-                .expect("a simulated listener");
-        }
-        // SAFETY: `sockaddr_storage` is a plain C structure, for which all zeroes is a valid value.
-        let mut storage: libc::sockaddr_storage = unsafe { std::mem::zeroed() };
-        let mut bytes = size_of_val(&storage) as libc::socklen_t;
-        // SAFETY: `storage` and `bytes` are valid for the call to write, and `bytes` holds the size
-        // of `storage`.
-        unsafe {
-            check(libc::getsockname(self.fd, (&raw mut storage).cast(), &raw mut bytes))?;
-        }
-        read_sockaddr(&storage)
+        local_address_of(self.fd, self.is_simulated)
     }
 
     /// Accepts the next connection.
@@ -320,6 +308,14 @@ impl Socket {
         unsafe { libc::shutdown(self.fd, libc::SHUT_RDWR) };
     }
 
+    /// The address of this end of the connection.
+    ///
+    /// # Errors
+    /// As getsockname(2).
+    pub fn local_address(&self) -> io::Result<SocketAddr> {
+        local_address_of(self.fd, self.is_simulated)
+    }
+
     /// The peer's address, for logging.
     #[must_use]
     pub fn peer_address(&self) -> Option<SocketAddr> {
@@ -337,6 +333,22 @@ impl Socket {
         // An IPv4 client of an IPv6 listener has a mapped address.
         peer.map(|peer| SocketAddr::new(peer.ip().to_canonical(), peer.port()))
     }
+}
+
+fn local_address_of(fd: i32, is_simulated: bool) -> io::Result<SocketAddr> {
+    if is_simulated {
+        return with_simulation(|simulation| simulation.local_address(fd))
+            .expect("a simulated socket");
+    }
+    // SAFETY: `sockaddr_storage` is a plain C structure, for which all zeroes is a valid value.
+    let mut storage: libc::sockaddr_storage = unsafe { std::mem::zeroed() };
+    let mut bytes = size_of_val(&storage) as libc::socklen_t;
+    // SAFETY: `storage` and `bytes` are valid for the call to write, and `bytes` holds the size
+    // of `storage`.
+    unsafe {
+        check(libc::getsockname(fd, (&raw mut storage).cast(), &raw mut bytes))?;
+    }
+    read_sockaddr(&storage)
 }
 
 impl Drop for Socket {

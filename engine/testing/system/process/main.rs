@@ -72,6 +72,7 @@ mod sequences;
 mod serve_usage;
 mod shadow;
 mod share_groups;
+mod side_entrances;
 mod slices;
 mod starts;
 mod storage;

@@ -45,7 +45,11 @@ pub(super) async fn metrics(
             Ok(page) => findings.attach(format!("{folder}/{file}"), page),
             Err(why) => {
                 let value = format!("the bundle lacks {address}{path}: {why}");
-                return Some(Check::warn(METRICS, value, "check weir.metrics.listen"));
+                return Some(Check::warn(
+                    METRICS,
+                    value,
+                    "set weir.metrics.listen to an address that this machine can reach",
+                ));
             }
         }
     }

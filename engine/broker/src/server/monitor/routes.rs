@@ -19,6 +19,9 @@ const SHARDS_WAIT: Duration = Duration::from_secs(2);
 /// How long `/metrics/groups` waits for the shards and for other brokers. Prometheus's scrape
 /// timeout is 10 s by default.
 const GROUPS_WAIT: Duration = Duration::from_secs(8);
+const ONLY_ON_LOCALHOST: &str = "This node has an authorizer, so it serves its metrics only on \
+    localhost. To serve them to other hosts, with the names of topics, groups and users, set \
+    weir.metrics.listen, or metrics.exposeNames in the Helm chart.\n";
 
 /// The pages that the metrics port serves, and the state of their refreshes.
 pub(super) struct Routes {
@@ -78,8 +81,9 @@ impl Routes {
     pub(super) async fn respond(
         self: Rc<Self>,
         request: Result<Received, InvalidRequest>,
+        may_scrape: bool,
     ) -> Response {
-        use server::Status::{BadRequest, NotFound, ServiceUnavailable};
+        use server::Status::{BadRequest, Forbidden, NotFound, ServiceUnavailable};
         let Some(request) =
             request.ok().filter(|request| matches!(&*request.method, "GET" | "HEAD"))
         else {
@@ -94,6 +98,10 @@ impl Routes {
             "/livez" => return check(self.status.check_live()),
             "/readyz" => return check(self.status.check_ready()),
             "/insyncz" => return check(self.status.check_in_sync()),
+            // A page without the named series would hide the lag from the alerts.
+            "/metrics" | "/metrics/groups" if !may_scrape => {
+                return Response::metrics(Forbidden, ONLY_ON_LOCALHOST.to_owned());
+            }
             "/metrics" => self.metrics().await,
             "/metrics/groups" => match self.group_metrics().await {
                 Ok(page) => page,

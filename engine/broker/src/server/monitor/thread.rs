@@ -9,14 +9,14 @@ use crate::server::monitor::status::{Phase, Status};
 use crate::shard::node::Node;
 use crate::shard::shard::{Message, Shard};
 use config::Config;
-use config::logging::warning_of;
+use config::logging::{info, warning_of};
 use http::server::{self, Options};
 use runtime::busy_time::BusyTime;
 use runtime::mailbox::MeshSeat;
-use runtime::socket::Listener;
+use runtime::socket::{Listener, Socket};
 use runtime::threads::{RunningThread, Threads};
 use runtime::{clock, spawn, timer};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -31,6 +31,14 @@ const SERVER: Options = Options {
     },
     ..Options::METRICS
 };
+
+/// Whether a port that is bound to `localhost` would have got this connection too. The peer alone
+/// proves nothing, because the proxy of a service mesh forwards from a loopback address.
+fn is_on_localhost(socket: &Socket) -> bool {
+    let own = socket.local_address().map(|address| address.ip().to_canonical());
+    own.is_ok_and(|own| own == Ipv4Addr::LOCALHOST || own == Ipv6Addr::LOCALHOST)
+        && socket.peer_address().is_some_and(|peer| peer.ip().is_loopback())
+}
 
 /// The node's handle to its metrics port. Without `weir.metrics.listen` there is no thread.
 pub(crate) struct Monitor {
@@ -53,10 +61,19 @@ impl Monitor {
         };
         let (its_status, its_listener) = (Arc::clone(&status), Arc::clone(&listener));
         let has_kafka_names = config.kafka_metric_names;
+        // The pages name topics, groups and users, which the ACLs protect on the listeners.
+        let is_private = config.authorizer.is_some() && config.has_default_metrics_port;
+        if is_private {
+            info!(
+                "With an authorizer, the default metrics port serves only health checks to other hosts; set weir.metrics.listen to let them scrape it."
+            );
+        }
         let serve = async move || {
             let routes = Rc::new(Routes::new(its_status, ShardLink::open(seat), has_kafka_names));
-            let respond = move |request| Rc::clone(&routes).respond(request);
-            server::serve(&its_listener, SERVER, respond).await;
+            let respond = move |request, socket: &Socket| {
+                Rc::clone(&routes).respond(request, !is_private || is_on_localhost(socket))
+            };
+            server::serve_by_socket(&its_listener, SERVER, respond).await;
         };
         let thread = threads.start(METRICS_THREAD, serve).map_err(|error| error.to_string())?;
         Ok(Self { status, running: Some((listener, thread)) })
