@@ -146,6 +146,22 @@ balancer:
   # Bytes per second, such as 100MB. The default is 50MB above the traffic of the moving partitions.
   throttle: ""
 
+# A NetworkPolicy that admits only the nodes to ports 9093 and 9094, where a peer can act as a node.
+# Policies add up, so set the peers here if a policy of your own restricts port 9092 or 9404.
+networkPolicy:
+  enabled: true
+  # The peers that reach the client port 9092, in the form of a rule's `from`. The default is all.
+  clientPeers: []
+  # The same for port 9404, which has the metrics.
+  metricsPeers: []
+  # Further ingress rules, such as for the ports of a sidecar.
+  extraIngress: []
+
+metrics:
+  # The metrics name topics, groups and users. With SASL, and hence ACLs, other pods can scrape
+  # them only if this value or podMonitor.enabled is true.
+  exposeNames: false
+
 # These two objects need the Prometheus Operator. Its selectors may require labels.
 podMonitor:
   enabled: false

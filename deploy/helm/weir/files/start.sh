@@ -85,8 +85,9 @@ if [ -d /etc/weir/rack ]; then
   rack=$(cat /etc/weir/rack/name)
   set -- --broker.rack "$rack" "$@"
 fi
+# With ACLs, the image's default for port 9404 serves only the probes to other hosts.
+[ -n "${METRICS_ARE_PRIVATE-}" ] || set -- --weir.metrics.listen "$any:9404" "$@"
 
 exec weir serve --from-env --image /etc/weir/config/server.properties \
   --node.id "$id" --process.roles "$roles" --log.dirs "$log_dir" \
-  --listeners "$listeners" --advertised.listeners "$advertised" \
-  --weir.metrics.listen "$any:9404" "$@"
+  --listeners "$listeners" --advertised.listeners "$advertised" "$@"

@@ -97,7 +97,7 @@
 {{- end -}}
 {{- range .Values.env -}}
   {{- $isOfStore := and ($.Values.objectStore).existingSecret (has .name (list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY")) -}}
-  {{- if or $isOfStore (regexMatch `^(POD_(NAME|IP|DOMAIN)|CONTROLLERS|EXTERNAL_(HOST|PORT|FIRST_PORT)|WEIR_(BOOTSTRAP_SERVER|COMMAND_CONFIG))$` .name) -}}
+  {{- if or $isOfStore (regexMatch `^(POD_(NAME|IP|DOMAIN)|CONTROLLERS|METRICS_ARE_PRIVATE|EXTERNAL_(HOST|PORT|FIRST_PORT)|WEIR_(BOOTSTRAP_SERVER|COMMAND_CONFIG))$` .name) -}}
     {{- fail (printf "env: the chart manages %s; remove it" .name) -}}
   {{- else if and (regexMatch `^(KAFKA_|CLUSTER_ID$)` .name) (ne .name "KAFKA_OPTS") -}}
     {{- fail (printf "env: %s would bypass the chart's checks; use settings or secretSettings" .name) -}}

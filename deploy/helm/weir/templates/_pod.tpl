@@ -99,6 +99,9 @@ spec:
         {{- with $removals }}
         - {name: CONFIRMED_REMOVALS, value: {{ join " " . }}}
         {{- end }}
+        {{- if and .Values.sasl.existingSecret (not .Values.podMonitor.enabled) (not (.Values.metrics).exposeNames) }}
+        - {name: METRICS_ARE_PRIVATE, value: "true"}
+        {{- end }}
         # These two let `kubectl exec POD -- weir ...` run without flags.
         - name: WEIR_BOOTSTRAP_SERVER
           value: $(POD_NAME).$(POD_DOMAIN):9092

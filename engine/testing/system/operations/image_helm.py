@@ -45,6 +45,9 @@ REFUSED = [
     ({"replicaCount": 3}, "replicaCount"),
     ({"tls": {"enabled": True}}, "enabled"),
     ({"sasl": {"password": "x"}}, "password"),
+    ({"networkPolicy": {"enabled": "no"}}, "enabled"),
+    ({"networkPolicy": {"clientPeers": [{"podSelector": {"team": "data"}}]}}, "team"),
+    ({"networkPolicy": {"extraIngress": [{}]}}, "extraIngress"),
     ({"replicas": 0}, "replicas"),
     ({"replicas": 2}, "at least 3"),
     ({"replicas": 4, "controllers": 4}, "controllers"),
@@ -158,6 +161,59 @@ def the_balancer_is_no_broker(_image, _site):
     assert not objects["Service"]["spec"]["selector"].items() <= pod["metadata"]["labels"].items()
 
 
+def open_ports(objects, labels):
+    """The ports of a node that the policy opens to a pod of the same namespace."""
+
+    def matches(selector):
+        terms = selector.get("matchExpressions", [])
+        is_listed = all(labels.get(term["key"]) in term["values"] for term in terms)
+        return is_listed and selector["matchLabels"].items() <= labels.items()
+
+    policy = objects["NetworkPolicy"]["spec"]
+    assert policy["podSelector"]["matchLabels"] == objects["Service"]["spec"]["selector"]
+    assert policy["policyTypes"] == ["Ingress"]
+    return {
+        port["port"]
+        for rule in policy["ingress"]
+        if "from" not in rule or any(matches(peer["podSelector"]) for peer in rule["from"])
+        for port in rule["ports"]
+    }
+
+
+def only_nodes_reach_the_ports_of_nodes(_image, _site):
+    objects = render({})
+    node, public = pod_of(objects)["metadata"]["labels"], {9092, 9404}
+    assert open_ports(objects, node) == public | {9093, 9094}
+    assert open_ports(objects, {"weir/repairs": "orders-weir"}) == public | {9093, 9094}
+    assert open_ports(objects, {}) == public
+    assert open_ports(objects, node | {"app.kubernetes.io/instance": "other"}) == public
+    assert open_ports(render(SECURE | EXTERNAL), {}) == public | {9095}
+    assert "NetworkPolicy" in render({"networkPolicy": None})
+    assert "NetworkPolicy" not in render({"networkPolicy": {"enabled": False}})
+    policy = {
+        "clientPeers": [{"podSelector": {"matchLabels": {"role": "client"}}}],
+        "metricsPeers": [{"podSelector": {"matchLabels": {"role": "monitor"}}}],
+        "extraIngress": [{"ports": [{"port": 15090}]}],
+    }
+    objects = render({"networkPolicy": policy, "balancer": {"enabled": True}})
+    balancer = objects["Deployment"]["spec"]["template"]["metadata"]["labels"]
+    for labels, ports in [
+        ({}, set()),
+        ({"role": "client"}, {9092}),
+        ({"role": "monitor"}, {9404}),
+        (balancer, public),
+        (node | {"app.kubernetes.io/name": "weir-check"}, public),
+    ]:
+        assert open_ports(objects, labels) == ports | {15090}, labels
+
+
+def metrics_with_acls_are_private_until_a_value_exposes_them(_image, _site):
+    exposed = {"metrics": {"exposeNames": True}}
+    for values in [{}, TLS, SASL, SASL | MONITORED, SASL | exposed]:
+        names = [one["name"] for one in container_of(pod_of(render(values)))["env"]]
+        assert ("METRICS_ARE_PRIVATE" in names) == (values == SASL), values
+
+
 def an_upgrade_cannot_change_the_quorum(_image, _site):
     three, five = (render({"replicas": count})["StatefulSet"] for count in [3, 5])
     assert three["spec"] | {"replicas": 5} == five["spec"], "a new broker restarts the other pods"
@@ -213,6 +269,8 @@ WITHOUT_ENGINE = [
     unknown_and_unsafe_values_are_refused,
     the_store_gets_a_secret_and_a_service_account,
     the_balancer_is_no_broker,
+    only_nodes_reach_the_ports_of_nodes,
+    metrics_with_acls_are_private_until_a_value_exposes_them,
     an_upgrade_cannot_change_the_quorum,
     monitoring_has_the_rules_and_their_labels,
 ]

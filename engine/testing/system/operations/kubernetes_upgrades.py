@@ -36,7 +36,7 @@ def last_release_upgrades_and_rolls_back(release):
 
 def narrow_role_upgrades_without_the_pod_checks_and_can_enable_them(release):
     values = {"replicas": 1, "checkPods": False, "serviceAccount": {"name": "brokers"}}
-    kinds, user = "statefulsets,services,secrets,pdb", "--kube-as-user=deployer"
+    kinds, user = "statefulsets,services,secrets,pdb,netpol", "--kube-as-user=deployer"
     release.prepare().apply("ServiceAccount", "brokers")
     release.kubectl("create", "role", "chart", "--verb=*", f"--resource={kinds}")
     release.kubectl("create", "rolebinding", "chart", "--role=chart", "--user=deployer")
