@@ -5,7 +5,7 @@
 //! identity. reqsign's own chain would go on.
 
 use crate::host::{Host, IssueError, Issued, Route};
-use crate::source::{KEY_VARIABLES, Lookup, STS_ENDPOINTS, Source};
+use crate::source::{KEY_VARIABLES, Lookup, RoleKind, STS_ENDPOINTS, Source};
 use crate::source::{container, endpoint_from, fixed, instance, web_identity};
 use http::proxy::Proxies;
 use reqsign_aws_core::{DefaultCredentialProvider, SSOCredentialProvider, SharedConfig};
@@ -49,7 +49,13 @@ pub async fn find_access_key(
         Source::Fixed(key) => Ok(Issued { key, expires_ms: None }),
         Source::Role(role) => {
             let issued = role.issue(ServiceTls::trusting(None), proxies).await;
-            issued.map_err(|why| format!("{NOT_FOUND} ({}: {why})", role.endpoint))
+            issued.map_err(|why| match (&role.kind, &why) {
+                // Only the instance's role is tried without having been configured.
+                (RoleKind::Instance, IssueError::Http(_) | IssueError::Denied(_)) => {
+                    format!("{NOT_FOUND} ({}: {why})", role.endpoint)
+                }
+                _ => format!("cannot get AWS credentials from {}: {why}", role.endpoint),
+            })
         }
     }
 }
@@ -97,12 +103,12 @@ async fn of_profile(
     let issued = if has("role_arn") {
         // This refuses a container's URL that would expose the credentials.
         container(env)?;
-        let chain = DefaultCredentialProvider::builder().with_profile(name);
+        let chain = || DefaultCredentialProvider::builder().with_profile(name);
         // The chain would prefer a key in the environment to the role.
         let uses_env = profile.get("credential_source") == Some("Environment");
-        host.issue(if uses_env { chain } else { chain.no_env() }.build(), &context).await
+        host.issue(|| if uses_env { chain() } else { chain().no_env() }.build(), &context).await
     } else if has("sso_session") || has("sso_start_url") {
-        host.issue(SSOCredentialProvider::new().with_profile(name), &context).await
+        host.issue(|| SSOCredentialProvider::new().with_profile(name), &context).await
     } else {
         return match fixed(&get, PROFILE_KEYS)? {
             Some(Source::Fixed(key)) => Ok(Some(Issued { key, expires_ms: None })),

@@ -3,26 +3,36 @@
 //! All I/O goes through `runtime`, so it also works in the simulator. reqsign demands `Send`, but its
 //! futures run on the thread that created the `Host`.
 
+use crate::retry::Backoff;
+use crate::service_error::{ServiceError, quotable};
 use crate::signing::AccessKey;
 use aws_lc_rs::{digest, hmac};
 use bytes::Bytes;
 use http::Url;
 use http::client::{Client, Request};
 use http::proxy::Proxies;
+use model::text::is_secret_name;
+use percent_encoding::percent_decode_str;
 use properties::text_file;
 use reqsign_aws_core::Credential;
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::{Context, Error, ErrorKind, FileRead, HttpSend, ProvideCredential};
 use runtime::buffer::SharedBytes;
+use runtime::clock;
 use send_wrapper::SendWrapper;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 use std::{fmt, future};
 use transport::ServiceTls;
 
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
+/// No attempt starts later, so that the error of a service that hangs reaches the user in time.
+const RETRY_WITHIN: Duration = Duration::from_secs(10);
+/// The start of every path of the instance metadata service.
+const INSTANCE_PATHS: &str = "/latest/";
 
 /// An access key, and the Unix time in milliseconds at which the key of a role expires.
 pub struct Issued {
@@ -63,20 +73,30 @@ pub(crate) struct Route {
     pub(crate) sts: Result<Option<Url>, String>,
     /// Whether the files are those of the profiles, which need not exist.
     pub(crate) reads_profiles: bool,
-    /// The advice for a service that refuses the request.
+    /// The advice for a service that refuses the request and does not say why.
     pub(crate) remedy: &'static str,
 }
 
-/// The I/O of one attempt to get a key.
+/// The I/O of one search for a key.
 ///
 /// It keeps its own failure, because reqsign quotes responses in its errors, and passes over a
 /// profile that it cannot read. The next source would have another identity.
 #[derive(Clone)]
-pub(crate) struct Host(SendWrapper<Rc<(Route, Cell<Option<IssueError>>)>>);
+pub(crate) struct Host(SendWrapper<Rc<State>>);
+
+struct State {
+    route: Route,
+    failure: Cell<Option<IssueError>>,
+    /// Whether AWS's SDKs would retry after the failure.
+    may_pass: Cell<bool>,
+    /// The secrets of the requests so far, which a response may repeat.
+    secrets: RefCell<Vec<String>>,
+}
 
 impl Host {
     pub(crate) fn new(route: Route) -> Self {
-        Self(SendWrapper::new(Rc::new((route, Cell::new(None)))))
+        let (failure, may_pass, secrets) = Default::default();
+        Self(SendWrapper::new(Rc::new(State { route, failure, may_pass, secrets })))
     }
 
     /// A context without environment variables.
@@ -87,16 +107,38 @@ impl Host {
 
     /// The result of a call of reqsign, unless this host has failed during it.
     pub(crate) fn outcome<T>(&self, result: Result<T, Error>) -> Result<T, IssueError> {
-        self.0.1.take().map_or(Ok(()), Err)?;
-        result.map_err(|error| match error.kind() {
-            ErrorKind::Unexpected | ErrorKind::RateLimited => {
-                IssueError::Unavailable(error.to_string())
+        self.0.failure.take().map_or(Ok(()), Err)?;
+        result.map_err(|error| {
+            let reason = self.with_secrets(|secrets| quotable(&error.to_string(), secrets));
+            match error.kind() {
+                ErrorKind::Unexpected | ErrorKind::RateLimited => IssueError::Unavailable(reason),
+                _ => IssueError::Denied(reason),
             }
-            _ => IssueError::Denied(error.to_string()),
         })
     }
 
-    pub(crate) async fn issue(
+    fn with_secrets<T>(&self, read: impl FnOnce(&[&str]) -> T) -> T {
+        read(&Vec::from_iter(self.0.secrets.borrow().iter().map(String::as_str)))
+    }
+
+    /// Requests a key, and retries passing failures. Each attempt has a new provider, which has not
+    /// cached the session token of the instance metadata service.
+    pub(crate) async fn issue<P: ProvideCredential<Credential = Credential>>(
+        &self,
+        provider: impl Fn() -> P,
+        context: &Context,
+    ) -> Result<Issued, IssueError> {
+        let (mut backoff, until) = (Backoff::default(), clock::now() + RETRY_WITHIN);
+        loop {
+            let issued = self.attempt(provider(), context).await;
+            let is_due = self.0.may_pass.take() && issued.is_err() && clock::now() < until;
+            if !(is_due && backoff.pause().await) {
+                return issued;
+            }
+        }
+    }
+
+    async fn attempt(
         &self,
         provider: impl ProvideCredential<Credential = Credential>,
         context: &Context,
@@ -112,12 +154,13 @@ impl Host {
     }
 
     fn fail(&self, failure: IssueError) -> Error {
-        self.0.1.set(Some(failure));
+        self.0.failure.set(Some(failure));
         Error::unexpected("the host has failed")
     }
 
     async fn exchange(&self, request: http_types::Request<Bytes>) -> Result<Vec<u8>, IssueError> {
-        let Route { tls, proxies, sts, remedy, .. } = &self.0.0;
+        let Route { tls, proxies, sts, remedy, .. } = &self.0.route;
+        self.0.secrets.borrow_mut().extend(secrets_of(&request));
         let sts = sts.clone().map_err(IssueError::Denied)?;
         let (url, _) = Url::parse(&request.uri().to_string()).map_err(IssueError::Denied)?;
         let server = sts.as_ref().filter(|_| url.host.starts_with("sts.")).unwrap_or(&url);
@@ -135,26 +178,54 @@ impl Host {
             body: &body,
             may_reuse: false,
         };
-        let mut response = client.send(&sent).await.map_err(IssueError::Http)?;
+        let is_instance = request.uri().path().starts_with(INSTANCE_PATHS);
+        let broken = |error: http::Error| {
+            // Outside EC2 the metadata service never responds, and a retry would only delay the error.
+            let is_absent = is_instance && matches!(error, http::Error::Connect(..));
+            self.0.may_pass.set(!is_absent && !error.is_untrusted());
+            IssueError::Http(error)
+        };
+        let mut response = client.send(&sent).await.map_err(broken)?;
         response.head.keeps_alive = false;
-        let body = response.body(RESPONSE_BYTES_MAX).await.map_err(IssueError::Http)?;
-        let status = response.head.status;
-        let reason = || format!("the service responded with {status}{}", error_code(&body));
-        match status {
-            200 => Ok(body.trim_ascii().to_vec()),
-            429 | 500.. => Err(IssueError::Unavailable(reason())),
-            _ => Err(IssueError::Denied(format!("{}; {remedy}", reason()))),
+        let body = response.body(RESPONSE_BYTES_MAX).await.map_err(broken)?;
+        if response.head.status == 200 {
+            return Ok(body.trim_ascii().to_vec());
         }
+        let error =
+            self.with_secrets(|secrets| ServiceError::parse(&response.head, &body, secrets));
+        // STS may have failed to fetch the issuer's keys, and an instance's session token expires.
+        let may_be_stale =
+            error.code == "InvalidIdentityToken" || is_instance && error.status == 401;
+        self.0.may_pass.set(error.is_passing() || may_be_stale);
+        let reason = format!("the service responded with {error}");
+        Err(if error.is_passing() {
+            IssueError::Unavailable(reason)
+        } else if error.message.is_empty() || error.code == "AccessDenied" || is_instance {
+            IssueError::Denied(format!("{reason}; {remedy}"))
+        } else {
+            // The remedy is a guess, which could contradict the service's own explanation.
+            IssueError::Denied(reason)
+        })
     }
 }
 
-/// A space and the code of an XML error, or nothing. The rest of the error may repeat a secret.
-fn error_code(body: &[u8]) -> String {
-    let text = String::from_utf8_lossy(body);
-    let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>"));
-    let is_name =
-        |code: &&str| code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    code.map(|(code, _)| code).filter(is_name).map(|code| format!(" {code}")).unwrap_or_default()
+/// The tokens and keys in the headers, the URL and the body of a request.
+fn secrets_of(request: &http_types::Request<Bytes>) -> Vec<String> {
+    let (uri, body) = (request.uri(), String::from_utf8_lossy(request.body()));
+    let json: serde_json::Map<_, _> = serde_json::from_str(&body).unwrap_or_default();
+    let members = json.iter().filter_map(|(name, value)| Some((&**name, value.as_str()?)));
+    let headers = request.headers().iter();
+    let headers = headers.filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
+    let form = uri.query().unwrap_or_default().split('&').chain(body.split('&'));
+    let fields = form.filter_map(|field| field.split_once('=')).chain(members).chain(headers);
+    let values = fields.filter(|(name, _)| is_secret_name(name)).map(|(_, value)| {
+        // The scope of a signature is public, and its digits are redacted by their form.
+        let key_id = value.split_once("Credential=").and_then(|(_, scope)| scope.split('/').next());
+        key_id.unwrap_or(value.trim_start_matches("Bearer "))
+    });
+    // On ECS, the ID at the end of the path is all that proves a task's identity.
+    let task = uri.path().strip_prefix("/v2/credentials/");
+    values.chain(task).map(|value| percent_decode_str(value).decode_utf8_lossy().into()).collect()
 }
 
 /// Makes a future `Send`. It panics if another thread polls it.
@@ -178,7 +249,7 @@ impl HttpSend for Host {
 impl FileRead for Host {
     fn file_read(&self, path: &str) -> impl Future<Output = Result<Vec<u8>, Error>> + Send {
         on_this_thread(async move {
-            let is_profile = self.0.0.reads_profiles;
+            let is_profile = self.0.route.reads_profiles;
             let text = match runtime::fs::read(Path::new(path)).await {
                 Err(error) if is_profile && matches!(error.kind(), NotFound | NotADirectory) => {
                     return Err(Error::config_invalid("the file does not exist"));

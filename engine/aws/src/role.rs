@@ -28,28 +28,31 @@ impl Role {
             RoleKind::WebIdentity { token_file, arn, session_name } => {
                 let host =
                     host(proxies.clone(), "check AWS_ROLE_ARN and the trust policy of that role");
-                let provider = AssumeRoleWithWebIdentityCredentialProvider::with_config(
-                    arn.clone(),
-                    token_file.clone(),
-                );
-                let provider = provider.with_role_session_name(session_name.clone());
-                host.issue(provider.with_sts_endpoint(server), &host.context()).await
+                let provider = || {
+                    AssumeRoleWithWebIdentityCredentialProvider::with_config(
+                        arn.clone(),
+                        token_file.clone(),
+                    )
+                    .with_role_session_name(session_name.clone())
+                    .with_sts_endpoint(server.clone())
+                };
+                host.issue(provider, &host.context()).await
             }
             RoleKind::Container { token, token_file } => {
                 let host = host(direct, "check that the task or the pod has a role");
-                let provider =
-                    ECSCredentialProvider::new().with_endpoint(server + &self.endpoint.target());
-                let provider = match (token_file, token) {
-                    (Some(file), _) => provider.with_auth_token_file(file),
-                    (None, Some(token)) => provider.with_auth_token(token),
-                    (None, None) => provider,
+                let url = server + &self.endpoint.target();
+                let plain = || ECSCredentialProvider::new().with_endpoint(url.clone());
+                let provider = || match (token_file, token) {
+                    (Some(file), _) => plain().with_auth_token_file(file),
+                    (None, Some(token)) => plain().with_auth_token(token),
+                    (None, None) => plain(),
                 };
                 host.issue(provider, &host.context()).await
             }
             RoleKind::Instance => {
                 let host = host(direct, "check that the instance has an instance profile");
-                host.issue(IMDSv2CredentialProvider::new().with_endpoint(server), &host.context())
-                    .await
+                let provider = || IMDSv2CredentialProvider::new().with_endpoint(server.clone());
+                host.issue(provider, &host.context()).await
             }
         }
     }

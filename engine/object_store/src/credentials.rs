@@ -113,6 +113,7 @@ impl Renewal {
         match (&*self.failure.borrow(), &*self.current.borrow()) {
             (Some((kind, reason)), _) => Err(Failure {
                 is_transient: *kind == ErrorKind::Unavailable,
+                remedy: Some("remove the cause that keeps the role from issuing a key".to_owned()),
                 ..Failure::lasting(*kind, reason)
             }),
             (None, Some((key, _))) => Ok(Rc::clone(key)),

@@ -29,6 +29,8 @@ pub struct StoreError {
     pub is_location_missing: bool,
     /// The object that `Bucket::set_anchor` has named does not exist.
     pub is_anchor_missing: bool,
+    /// What the operator should do about an error of the store or of a credential service.
+    pub remedy: Option<String>,
     message: String,
 }
 
@@ -39,6 +41,7 @@ impl StoreError {
             kind: ErrorKind::Denied,
             is_location_missing: false,
             is_anchor_missing: true,
+            remedy: None,
             message,
         }
     }
@@ -61,7 +64,10 @@ pub(crate) struct Failure {
     pub(crate) is_transient: bool,
     /// The HTTP status with which the store rejected the request.
     pub(crate) status: Option<u16>,
+    /// Whether the store has responded that it is overloaded or has a fault of its own.
+    pub(crate) is_passing: bool,
     pub(crate) is_location_missing: bool,
+    pub(crate) remedy: Option<String>,
 }
 
 impl Failure {
@@ -71,7 +77,9 @@ impl Failure {
             reason: reason.into(),
             is_transient: false,
             status: None,
+            is_passing: false,
             is_location_missing: false,
+            remedy: None,
         }
     }
 
@@ -92,11 +100,12 @@ impl Failure {
     }
 
     pub(crate) fn during(self, verb: &str, key: &str) -> StoreError {
-        let Self { kind, is_location_missing, .. } = self;
+        let Self { kind, is_location_missing, remedy, .. } = self;
         StoreError {
             kind,
             is_location_missing,
             is_anchor_missing: false,
+            remedy,
             message: format!("cannot {verb} {key:?}: {}", self.reason),
         }
     }

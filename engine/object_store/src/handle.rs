@@ -165,6 +165,22 @@ impl Bucket {
         swapped.map_err(|failure| failure.during("write", key))
     }
 
+    /// Like `swap`, but repeats the request while the store responds with a passing error. It suits
+    /// a caller that has no retries of its own.
+    ///
+    /// # Errors
+    /// As `swap`.
+    pub async fn swap_patiently(
+        &self,
+        key: &str,
+        body: &[u8],
+        expected: Option<&Version>,
+    ) -> Result<Version, StoreError> {
+        check_key("write", key)?;
+        let swap = probe::swap_patiently(&self.backend, key, body, expected);
+        self.while_mounted(Box::pin(swap)).await?.map_err(|failure| failure.during("write", key))
+    }
+
     /// Lists all objects below a directory, at any depth, sorted by key.
     ///
     /// # Errors

@@ -6,14 +6,18 @@
 use crate::backend::{Backend, Kind};
 use crate::error::{ErrorKind, Failure};
 use crate::object::Version;
+use aws::retry::Backoff;
 use runtime::timer::within;
-use runtime::{all, random, timer};
+use runtime::{all, clock, random, timer};
 use std::cell::Cell;
 use std::time::Duration;
 
 const RACING_WRITERS: usize = 3;
-/// Some stores accept one write a second for each key.
-const THROTTLE_PAUSE: Duration = Duration::from_millis(1100);
+/// The pauses after passing errors. Some stores accept one write a second for each key.
+const PAUSES_MS: [u64; 3] = [100, 400, 1100];
+/// An undecided check is repeated only within this time, so that a store that hangs is reported
+/// after one timeout.
+const REPEAT_WITHIN: Duration = Duration::from_secs(4);
 /// The cleanup after a failed check may delay the report by this time.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -22,23 +26,30 @@ pub(crate) async fn run(backend: &Backend, directory: &str) -> Result<(), Failur
     if let Kind::Directory(directory) = &backend.kind {
         directory.create().await?;
     }
-    let unique = random::seed();
-    let keys =
-        ["swap", "race", "checksum"].map(|name| format!("{directory}probe-{unique:016x}-{name}"));
-    if let Err(failure) = check(backend, &keys).await {
-        within(CLEANUP_TIMEOUT, backend.delete(&keys)).await;
-        return Err(failure);
+    let (started, mut backoff, mut written) = (clock::now(), Backoff::default(), Vec::new());
+    loop {
+        // A write may land after its error, so each check has new keys.
+        let unique = random::seed();
+        let keys = ["swap", "race", "checksum"]
+            .map(|name| format!("{directory}probe-{unique:016x}-{name}"));
+        let checked = check(backend, &keys).await;
+        written.extend(keys);
+        let Err(failure) = checked else { return backend.delete(&written).await };
+        let is_undecided = failure.is_transient && !failure.is_passing;
+        if !(is_undecided && clock::now() < started + REPEAT_WITHIN && backoff.pause().await) {
+            within(CLEANUP_TIMEOUT, backend.delete(&written)).await;
+            return Err(failure);
+        }
     }
-    backend.delete(&keys).await
 }
 
 async fn check(backend: &Backend, [key, raced, summed]: &[String; 3]) -> Result<(), Failure> {
-    let first = backend.swap(key, b"first", None).await?;
+    let first = swap_patiently(backend, key, b"first", None).await.map_err(inconclusive)?;
     expect_conflict(swap_patiently(backend, key, b"again", None).await, "ignores If-None-Match")?;
     let second = match (swap_patiently(backend, key, b"second", Some(&first)).await, &backend.kind)
     {
-        (Err(Failure { status: Some(400 | 412), .. }), Kind::S3(s3)) => {
-            s3.probe_unquoted(key, b"second", &first).await
+        (Err(Failure { status: Some(400 | 412), is_passing: false, .. }), Kind::S3(s3)) => {
+            patiently(async || s3.probe_unquoted(key, b"second", &first).await).await
         }
         (result, _) => result,
     };
@@ -60,20 +71,28 @@ async fn check(backend: &Backend, [key, raced, summed]: &[String; 3]) -> Result<
     Ok(())
 }
 
-/// Repeats a swap once if the store has throttled it.
-async fn swap_patiently(
+/// Repeats a write while the store responds with a passing error.
+pub(crate) async fn patiently<T>(
+    write: impl AsyncFn() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    for pause_ms in PAUSES_MS {
+        match write().await {
+            Err(failure) if failure.is_passing => {
+                timer::sleep(Duration::from_millis(pause_ms)).await
+            }
+            result => return result,
+        }
+    }
+    write().await
+}
+
+pub(crate) async fn swap_patiently(
     backend: &Backend,
     key: &str,
     bytes: &[u8],
     expected: Option<&Version>,
 ) -> Result<Version, Failure> {
-    match backend.swap(key, bytes, expected).await {
-        Err(Failure { status: Some(429 | 503), .. }) => {
-            timer::sleep(THROTTLE_PAUSE).await;
-            backend.swap(key, bytes, expected).await
-        }
-        result => result,
-    }
+    patiently(async || backend.swap(key, bytes, expected).await).await
 }
 
 async fn race(backend: &Backend, key: &str, expected: Option<&Version>) -> Result<(), Failure> {

@@ -1,30 +1,29 @@
 //! The S3 operations: signed requests, retries, and the checks of every response.
 
 use crate::checksum::{self, CRC32C_HEADER, MD5_HEADER};
-use crate::config::{ENCRYPTION, S3Config};
+use crate::config::S3Config;
 use crate::counters::{Counters, Operation};
 use crate::credentials::Credentials;
 use crate::error::{ErrorKind, Failure};
 use crate::object::{Listed, Version, WHOLE_BYTES_MAX, is_valid_key};
+use crate::probe::patiently;
 use crate::rejection::Rejection;
 use crate::s3_documents::{Page, delete_request, first_undeleted};
 use crate::store::Store;
-use aws::signing::{self, DATE_HEADER, PAYLOAD_HEADER, Unsigned};
+use aws::retry::Backoff;
+use aws::signing::{self, AccessKey, DATE_HEADER, PAYLOAD_HEADER, Unsigned};
 use aws::xml::Document;
 use http::client::{CONNECTIONS_MAX, Client, Request, Response};
 use http::incoming::Framing;
 use runtime::budget::Budget;
 use runtime::buffer::{ChunkWriter, SharedBytes};
+use runtime::clock;
 use runtime::spare_chunks::SpareChunks;
-use runtime::{clock, random, timer};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
-/// The longest pause before each retry. The actual pause is between half of it and all of it.
-const BACKOFF_MS: [u64; 3] = [50, 250, 1000];
 const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 const DELETE_KEYS_MAX: usize = 1000;
 
@@ -75,14 +74,14 @@ impl S3 {
     pub(crate) async fn get(&self, key: &str) -> Result<(Vec<u8>, Version), Failure> {
         let call = Call::new("GET", Some(key));
         self.attempts(Operation::Get, async |may_reuse| {
-            let mut response = self.send(&call, may_reuse).await?;
+            let (mut response, signer) = self.send(&call, may_reuse).await?;
             if response.head.status != 200 || response.head.framing == Framing::UntilClose {
                 return Err(Failure::transient(
                     "the response does not state the object's whole length",
                 ));
             }
             let body = response.body(WHOLE_BYTES_MAX).await?;
-            let version = self.version_of(&response, &body)?;
+            let version = self.version_of(&response, &body, &signer)?;
             Ok((body, version))
         })
         .await
@@ -100,7 +99,7 @@ impl S3 {
         let headers = vec![("range", format!("bytes={from}-{}", end - 1))];
         let call = Call { headers, ..Call::new("GET", Some(key)) };
         self.attempts(Operation::Get, async |may_reuse| {
-            let mut response = self.send(&call, may_reuse).await?;
+            let (mut response, _) = self.send(&call, may_reuse).await?;
             check_range(&response, from, end)?;
             read_parts(&mut response, lengths, buffers).await
         })
@@ -165,10 +164,10 @@ impl S3 {
             body: &body,
             ..Call::new("PUT", Some(key))
         };
-        let wrong = self.write(&call(b"other bytes"), true).await;
-        if wrong.is_err_and(|failure| failure.status == Some(400))
-            && self.write(&call(&body[0]), true).await.is_ok()
-        {
+        let write =
+            async |summed: &[u8]| patiently(async || self.write(&call(summed), true).await).await;
+        let is_refused = |failure: Failure| failure.status == Some(400) && !failure.is_passing;
+        if write(b"other bytes").await.is_err_and(is_refused) && write(&body[0]).await.is_ok() {
             self.store.enforces_crc32c.store(true, Relaxed);
         }
     }
@@ -204,7 +203,8 @@ impl S3 {
             parameters.extend(all.next.as_deref().map(|token| ("continuation-token", token)));
             let call = Call { query: signing::query_of(&parameters), ..Call::new("GET", None) };
             let attempt = async |may_reuse: bool| {
-                let page = Page::parse(&self.document(&call, may_reuse, "ListBucketResult").await?);
+                let (document, ..) = self.document(&call, may_reuse, "ListBucketResult").await?;
+                let page = Page::parse(&document);
                 page.ok_or_else(|| Failure::transient("a page of the listing is incomplete"))
             };
             let page = self.attempts(Operation::List, attempt).await?;
@@ -226,9 +226,13 @@ impl S3 {
             let query = "delete=".to_owned();
             let call = Call { query, headers, body: &body, ..Call::new("POST", None) };
             let attempt = async |may_reuse: bool| {
-                let document = self.document(&call, may_reuse, "DeleteResult").await?;
-                let Some((whole, code)) = first_undeleted(&document) else { return Ok(()) };
-                let failure = Rejection::of_key(code).explain(bucket, region);
+                let (document, response, signer) =
+                    self.document(&call, may_reuse, "DeleteResult").await?;
+                let Some([whole, code, message]) = first_undeleted(&document) else {
+                    return Ok(());
+                };
+                let rejection = Rejection::of_object(&response.head, code, message, &signer);
+                let failure = rejection.explain(bucket, region);
                 let key = keys
                     .iter()
                     .find(|key| whole.strip_prefix(prefix.as_str()) == Some(key.as_str()));
@@ -251,24 +255,27 @@ impl S3 {
             Operation::Put => &self.uploads,
             Operation::Swap | Operation::List | Operation::Delete => &self.others,
         };
-        let mut retries: usize = 0;
+        let mut backoff = Backoff::default();
         loop {
             let slot = share.take(1).await;
-            let result = self.counters.on_request(operation, attempt(retries == 0).await);
+            let result =
+                self.counters.on_request(operation, attempt(backoff.is_first_attempt()).await);
             drop(slot);
-            match (result, BACKOFF_MS.get(retries)) {
-                (Err(failure), Some(&longest_ms)) if failure.is_transient => {
-                    let pause_ms = longest_ms - random::seed() % (longest_ms / 2);
-                    timer::sleep(Duration::from_millis(pause_ms)).await;
-                }
-                (result, _) => return result,
+            if !(result.as_ref().is_err_and(|failure| failure.is_transient)
+                && backoff.pause().await)
+            {
+                return result;
             }
-            retries += 1;
         }
     }
 
-    /// Signs and sends a request once, and returns the response if its status reports success.
-    async fn send(&self, call: &Call<'_>, may_reuse: bool) -> Result<Response<'_>, Failure> {
+    /// Signs and sends a request once. If the status reports success, it returns the response and
+    /// the key that has signed the request.
+    async fn send(
+        &self,
+        call: &Call<'_>,
+        may_reuse: bool,
+    ) -> Result<(Response<'_>, Rc<AccessKey>), Failure> {
         let S3Config { bucket, prefix, endpoint, region, is_path_style, .. } = &*self.config;
         let key = self.credentials.key().await?;
         let path = match (is_path_style, call.key) {
@@ -301,19 +308,16 @@ impl S3 {
         let request = Request { method, target: &target, headers: &headers, body, may_reuse };
         let mut response = Box::pin(self.client.send(&request)).await?;
         if response.head.status < 300 {
-            return Ok(response);
+            return Ok((response, key));
         }
         let body = response.body(DOCUMENT_BYTES_MAX).await?;
-        let rejection = Rejection::parse(&response.head, &body);
+        let mut rejection = Rejection::parse(&response.head, &body, &key);
+        rejection.is_upload = call.method == "PUT";
         let mut failure = rejection.explain(bucket, region);
         if failure.kind == ErrorKind::NotFound && call.key.is_none() {
             let reason =
                 "the store took the bucket for a key; check weir.remote.storage.path.style";
             return Err(Failure::lasting(ErrorKind::Denied, reason));
-        }
-        if call.method == "PUT" && rejection.is_access_denied() {
-            failure.reason +=
-                &format!(", and check whether the bucket's policy requires {ENCRYPTION}");
         }
         failure.is_transient |=
             rejection.blames_credentials() && self.credentials.on_rejected(&key);
@@ -321,12 +325,12 @@ impl S3 {
     }
 
     async fn write(&self, call: &Call<'_>, may_reuse: bool) -> Result<Version, Failure> {
-        let mut response = self.send(call, may_reuse).await?;
+        let (mut response, signer) = self.send(call, may_reuse).await?;
         let body = response.body(DOCUMENT_BYTES_MAX).await?;
         if Document::parse(&body).is_some_and(|document| document.root() == "Error") {
-            return Err(self.unexpected(&response, &body));
+            return Err(self.unexpected(&response, &body, &signer));
         }
-        self.version_of(&response, &body)
+        self.version_of(&response, &body, &signer)
     }
 
     async fn document(
@@ -334,21 +338,28 @@ impl S3 {
         call: &Call<'_>,
         may_reuse: bool,
         root: &str,
-    ) -> Result<Document, Failure> {
-        let mut response = self.send(call, may_reuse).await?;
+    ) -> Result<(Document, Response<'_>, Rc<AccessKey>), Failure> {
+        let (mut response, signer) = self.send(call, may_reuse).await?;
         let body = response.body(DOCUMENT_BYTES_MAX).await?;
         let document = Document::parse(&body).filter(|document| document.root() == root);
-        document.ok_or_else(|| self.unexpected(&response, &body))
+        let document = document.ok_or_else(|| self.unexpected(&response, &body, &signer))?;
+        Ok((document, response, signer))
     }
 
     /// An object always has an ETag, which distinguishes it from an error document with status 200.
-    fn version_of(&self, response: &Response<'_>, body: &[u8]) -> Result<Version, Failure> {
+    fn version_of(
+        &self,
+        response: &Response<'_>,
+        body: &[u8],
+        signer: &AccessKey,
+    ) -> Result<Version, Failure> {
         let etag = response.head.headers.get("etag").filter(|etag| signing::is_token(etag));
-        etag.map(|etag| Version(etag.to_owned())).ok_or_else(|| self.unexpected(response, body))
+        etag.map(|etag| Version(etag.to_owned()))
+            .ok_or_else(|| self.unexpected(response, body, signer))
     }
 
-    fn unexpected(&self, response: &Response<'_>, body: &[u8]) -> Failure {
-        let failure = Rejection::parse(&response.head, body)
+    fn unexpected(&self, response: &Response<'_>, body: &[u8], signer: &AccessKey) -> Failure {
+        let failure = Rejection::parse(&response.head, body, signer)
             .explain(&self.config.bucket, &self.config.region);
         Failure { reason: format!("the response lacks the result; {}", failure.reason), ..failure }
     }

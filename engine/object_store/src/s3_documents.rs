@@ -47,15 +47,16 @@ pub(crate) fn delete_request(prefix: &str, keys: &[String]) -> String {
     xml + "</Delete>"
 }
 
-/// The key and the error code of the first object that a bulk delete has left in place.
-pub(crate) fn first_undeleted(document: &Document) -> Option<(&str, &str)> {
-    let (mut key, mut code) = ("", "");
+/// The key, the error code and the message of the first object that a bulk delete has left in place.
+pub(crate) fn first_undeleted(document: &Document) -> Option<[&str; 3]> {
+    let [mut key, mut code, mut message] = [""; 3];
     for (path, text) in document.elements() {
         match path {
             "DeleteResult/Error/Key" => key = text,
             "DeleteResult/Error/Code" => code = text,
-            "DeleteResult/Error" if code == "NoSuchKey" => (key, code) = ("", ""),
-            "DeleteResult/Error" => return Some((key, code)),
+            "DeleteResult/Error/Message" => message = text,
+            "DeleteResult/Error" if code == "NoSuchKey" => [key, code, message] = [""; 3],
+            "DeleteResult/Error" => return Some([key, code, message]),
             _ => {}
         }
     }

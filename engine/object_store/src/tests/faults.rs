@@ -68,6 +68,8 @@ fn a_swap_is_sent_once_and_may_land_after_its_error() {
             assert_eq!(store.remove("p/head"), index < 3, "{fault:?}");
             assert_eq!(store.count(Operation::Swap), index as u64 + 1);
         }
+        once(&store, Fault::Unavailable);
+        bucket.swap_patiently("other", b"1", None).await.unwrap();
         once(&store, Fault::Error(409, "ConditionalRequestConflict"));
         assert_fails(bucket.swap("head", b"1", None).await, Conflict, "\"head\"");
         let version = bucket.swap("head", b"1", None).await.unwrap();
@@ -180,7 +182,7 @@ fn malformed_responses_are_errors() {
             format!("{ok}Transfer-Encoding: chunked\r\n\r\n2\r\nabc\r\n0\r\n\r\n"),
             format!("{ok}Transfer-Encoding: chunked\r\n\r\nfffffffffffffffff\r\n"),
             response(500, &"<a>".repeat(200)),
-            response(500, "<Error><Code>hidden\n</Code><Message>hidden</Message></Error>"),
+            response(500, "<Error><Code>hidden\n</Code><Token-0>hidden</Token-0></Error>"),
         ] {
             next.replace(raw);
             assert_fails(bucket.get("k").await, Unavailable, "\"k\"");
@@ -218,16 +220,16 @@ fn the_probe_refuses_only_a_proven_violation() {
             (requests == 4).then_some(Fault::IgnoreConditions)
         });
         assert_fails(bucket.probe("probes").await, Unsupported, "ignores If-Match");
-        // A single failure at any step is never a violation.
+        // A single failure at any step is retried.
         for failing in 1..=14 {
-            for fault in [Fault::Unavailable, Fault::LoseResponse] {
+            for fault in [Fault::Unavailable, Fault::LoseResponse, Fault::Error(400, "Throttling")]
+            {
                 let mut requests = 0;
                 store.set_faults(move |_| {
                     requests += 1;
                     (requests == failing).then_some(fault)
                 });
-                let result = bucket.probe("probes").await;
-                assert!(result.is_ok() || result.is_err_and(|error| error.kind == Unavailable));
+                bucket.probe("probes").await.unwrap();
                 assert!(store.keys().is_empty());
             }
         }

@@ -5,5 +5,6 @@ mod connections;
 mod directory;
 mod faults;
 mod roles;
+mod service_errors;
 mod settings;
 mod support;

@@ -17,12 +17,12 @@ fn with_role(settings: &str) -> Rc<Bucket> {
     bucket_of(&format!("url=s3://weir endpoint=http://{FAKE} {settings}"))
 }
 
-fn in_an_hour() -> String {
+pub(super) fn in_an_hour() -> String {
     let time = timestamp(clock::unix_ms() + 3_600_000);
     format!("{}-{}-{}:{}:{}", &time[..4], &time[4..6], &time[6..11], &time[11..13], &time[13..])
 }
 
-fn as_json() -> String {
+pub(super) fn as_json() -> String {
     let keys = serde_json::json!({
         "Code": "Success",
         "AccessKeyId": ACCESS_KEY_ID,
@@ -33,7 +33,7 @@ fn as_json() -> String {
     response(200, &keys.to_string())
 }
 
-fn as_xml(action: &str, key_id: &str, expiration: &str) -> String {
+pub(super) fn as_xml(action: &str, key_id: &str, expiration: &str) -> String {
     let fields = format!(
         "<AccessKeyId>{key_id}</AccessKeyId><SecretAccessKey>{SECRET_ACCESS_KEY}</SecretAccessKey>\
          <SessionToken>hidden</SessionToken><Expiration>{expiration}</Expiration>"
@@ -72,7 +72,7 @@ fn container_credentials_are_renewed_early_and_outlast_an_outage() {
         is_down.set(true);
         read().await;
         minutes(1).await;
-        assert_eq!(calls.get(), 2);
+        assert_eq!(calls.get(), 5);
         minutes(20).await;
         assert_fails(bucket.get("k").await, ErrorKind::Unavailable, "cannot get credentials");
         is_down.set(false);
@@ -107,11 +107,7 @@ fn a_web_identity_token_is_read_again_for_each_renewal() {
         fs::create_dir_all(Path::new("/run")).unwrap();
         fs::replace(Path::new("/run/token"), b"hidden").await.unwrap();
         minutes(1).await;
-        assert_fails(
-            bucket.get("k").await,
-            ErrorKind::Denied,
-            "InvalidIdentityToken; check AWS_ROLE_ARN",
-        );
+        assert_fails(bucket.get("k").await, ErrorKind::Denied, "InvalidIdentityToken: \"***\"");
         fs::replace(Path::new("/run/token"), b"good\n").await.unwrap();
         minutes(1).await;
         assert!(bucket.get("k").await.unwrap().is_none());
@@ -164,7 +160,7 @@ async fn write_profiles() {
 fn the_default_chain_uses_its_first_source_and_never_skips_an_unusable_one() {
     simulate(|_, _| async {
         script(|request| match request.path.as_str() {
-            "/denied" => response(403, "hidden"),
+            "/denied" => response(403, ""),
             _ if request.headers.get("authorization").is_some() => {
                 let signature = request.headers.get("authorization").unwrap_or_default();
                 assert!(signature.contains("Credential=B/"), "{signature}");

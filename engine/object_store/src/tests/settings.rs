@@ -9,6 +9,8 @@ fn settings_and_the_environment_select_the_address() {
     for (text, expected) in [
         ("", "https://b.s3.us-east-1.amazonaws.com us-east-1 false"),
         ("AWS_REGION=cn-north-1", "https://b.s3.cn-north-1.amazonaws.com.cn cn-north-1 false"),
+        ("region=eusc-de-east-1", "https://b.s3.eusc-de-east-1.amazonaws.eu eusc-de-east-1 false"),
+        ("region=us-isob-east-1", "https://b.s3.us-isob-east-1.sc2s.sgov.gov us-isob-east-1 false"),
         ("region=r AWS_REGION=other path.style=true", "https://s3.r.amazonaws.com r true"),
         ("url=s3://b.c AWS_DEFAULT_REGION=r", "https://s3.r.amazonaws.com r true"),
         (

@@ -97,7 +97,7 @@ async fn write_identity(
     if execute {
         StoredCut::create(&Archive::create(Rc::clone(&bucket), cluster_id).await?).await?;
         let identity = Identity { id, created_ms: clock::unix_ms() };
-        bucket.swap(&key, &identity.encode(), version.as_ref()).await?;
+        bucket.swap_patiently(&key, &identity.encode(), version.as_ref()).await?;
     }
     let action = format!(
         "make this location the store of cluster {cluster_id}; evicted records that it lacks stay unreadable"
@@ -170,7 +170,7 @@ async fn update_owner(source: &Source, execute: bool) -> Result<Option<RepairSte
     let Source { archive, owner, version, .. } = source;
     let (key, is_outdated) = (archive.layout.owner(), *owner != source.stored_owner);
     if execute && is_outdated {
-        archive.bucket.swap(&key, &owner.encode(), Some(version)).await?;
+        archive.bucket.swap_patiently(&key, &owner.encode(), Some(version)).await?;
     }
     let action = format!("return the directory to the restored cluster {}", owner.cluster_id);
     Ok(is_outdated.then_some(RepairStep { kind: "update_owner", key, action, refused: false }))

@@ -65,7 +65,7 @@ impl Partition<'_> {
                     "{key}: the objects do not form a log; recover an earlier version of the head"
                 )));
             }
-            archive.bucket.swap(&key, &head.encode(), found.version.as_ref()).await?;
+            archive.bucket.swap_patiently(&key, &head.encode(), found.version.as_ref()).await?;
         }
         Ok(steps)
     }

@@ -15,11 +15,13 @@ pub(super) async fn probe(config: StoreConfig) -> Check {
     let Err(error) = Bucket::new(Store::new(config)).probe(PROBE_PREFIX).await else {
         return Check::ok(NAME, format!("{location} is writable and has conditional writes"));
     };
-    let remedy = match error.kind {
-        ErrorKind::Denied => "check the credentials, and allow them to get, put, list and delete",
+    let remedy = error.remedy.as_deref().unwrap_or(match error.kind {
+        // A guess could contradict the explanation of the store or of the credential service.
+        ErrorKind::Denied => "remove the cause that the error names",
         ErrorKind::Unsupported => "use a store with atomic conditional writes",
         ErrorKind::NotFound => "create the bucket, or correct weir.remote.storage.url",
         ErrorKind::Conflict | ErrorKind::Unavailable => REMEDY,
-    };
-    Check::fail(NAME, format!("{location}: {error}"), remedy)
+    });
+    let value = format!("{location}: {error}");
+    Check::fail(NAME, value.trim_end_matches(&format!("; {remedy}")), remedy)
 }
