@@ -17,6 +17,7 @@ mod directory;
 mod error;
 mod handle;
 mod object;
+mod patience;
 mod probe;
 mod rejection;
 mod s3;

@@ -6,15 +6,14 @@
 use crate::backend::{Backend, Kind};
 use crate::error::{ErrorKind, Failure};
 use crate::object::Version;
+use crate::patience::patiently;
 use aws::retry::Backoff;
 use runtime::timer::within;
-use runtime::{all, clock, random, timer};
+use runtime::{all, clock, random};
 use std::cell::Cell;
 use std::time::Duration;
 
 const RACING_WRITERS: usize = 3;
-/// The pauses after passing errors. Some stores accept one write a second for each key.
-const PAUSES_MS: [u64; 3] = [100, 400, 1100];
 /// An undecided check is repeated only within this time, so that a store that hangs is reported
 /// after one timeout.
 const REPEAT_WITHIN: Duration = Duration::from_secs(4);
@@ -69,21 +68,6 @@ async fn check(backend: &Backend, [key, raced, summed]: &[String; 3]) -> Result<
         s3.probe_crc32c(summed).await;
     }
     Ok(())
-}
-
-/// Repeats a write while the store responds with a passing error.
-pub(crate) async fn patiently<T>(
-    write: impl AsyncFn() -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    for pause_ms in PAUSES_MS {
-        match write().await {
-            Err(failure) if failure.is_passing => {
-                timer::sleep(Duration::from_millis(pause_ms)).await
-            }
-            result => return result,
-        }
-    }
-    write().await
 }
 
 pub(crate) async fn swap_patiently(

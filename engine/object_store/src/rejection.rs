@@ -136,7 +136,8 @@ impl Rejection {
                 .to_owned()
         } else if is_unexplained || message.contains("policy allows") {
             format!(
-                "grant s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket on the bucket {bucket}"
+                "grant the credentials s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket \
+                 on the bucket {bucket}"
             )
         } else {
             return None;

@@ -6,7 +6,7 @@ use crate::counters::{Counters, Operation};
 use crate::credentials::Credentials;
 use crate::error::{ErrorKind, Failure};
 use crate::object::{Listed, Version, WHOLE_BYTES_MAX, is_valid_key};
-use crate::probe::patiently;
+use crate::patience::patiently;
 use crate::rejection::Rejection;
 use crate::s3_documents::{Page, delete_request, first_undeleted};
 use crate::store::Store;

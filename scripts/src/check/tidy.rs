@@ -75,7 +75,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "config",
         ],
     ),
-    ("engine/launcher", &["model", "config", "broker"]),
+    ("engine/launcher", &["model", "runtime", "config", "broker"]),
     (
         "engine/tools/restore",
         &[

@@ -35,7 +35,7 @@ fn error_of_s3_has_its_explanation_and_request_id_and_no_remedy_that_contradicts
         for (status, code, message, kind, remedy) in [
             (403, "AccessDenied", kms, Denied, Some("allow kms:")),
             (400, "KMS.NotFoundException", "Invalid keyId a", Denied, Some("check the ID")),
-            (403, "AccessDenied", "Access Denied", Denied, Some("grant s3:")),
+            (403, "AccessDenied", "Access Denied", Denied, Some("grant the")),
             (403, "AccessDenied", "with an explicit deny in a policy", Denied, Some("change the")),
             (403, "AllAccessDisabled", "All access has been disabled", Denied, None),
             (400, "InvalidRequest", "Please use AWS4-HMAC-SHA256.", Denied, None),
