@@ -57,7 +57,7 @@ services:
     volumes:
       - weir-3:/var/lib/kafka/data
 
-  # `docker compose logs console` shows the token, unless you set WEIR_UI_TOKEN.
+  # `docker compose logs console` shows the address that signs you in, unless you set WEIR_UI_TOKEN.
   console:
     <<: *node
     command: [weir, ui, --listen, "0.0.0.0:9480", --metrics-address, "weir-1:9404,weir-2:9404,weir-3:9404"]

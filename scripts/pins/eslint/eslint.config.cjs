@@ -24,4 +24,8 @@ module.exports = [
   },
   require("@eslint/js").configs.recommended,
   { files: ["**/*.cjs"], languageOptions: { globals: globals("console", "process") } },
+  {
+    files: ["engine/tools/admin/src/ui/page/*.js"],
+    languageOptions: { globals: globals("history", "location") },
+  },
 ];

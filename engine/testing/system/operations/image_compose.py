@@ -133,7 +133,7 @@ def single_node(image, site):
 
 
 def check_console(project):
-    token = re.search(r"as the password: (\w+)", project.logs("console"))[1]
+    token = re.search(r"use the token: (\w+)", project.logs("console"))[1]
     curl = ["curl", "--noproxy", "*", "--silent", "http://127.0.0.1:9480/api/topics"]
     assert "needs its token" in succeeded(project.client(curl))
     curl += ["--user", f"anyone:{token}"]

@@ -154,7 +154,7 @@ fn invalid_console_queries_get_an_error_message_and_create_no_topic_or_group() {
 
 #[test]
 #[ignore = "slow: cargo xtask check"]
-fn console_serves_only_same_origin_localhost_reads_even_with_600_idle_connections() {
+fn console_serves_only_same_origin_reads_even_with_600_idle_connections() {
     let bootstrap = free_address();
     let mut console = Console::start(&bootstrap);
     let mut idle: Vec<_> =
@@ -163,9 +163,7 @@ fn console_serves_only_same_origin_localhost_reads_even_with_600_idle_connection
     for (request, status) in [
         ("GET / HTTP/1.1\r\nHost: localhost:1", 200),
         ("GET /api/topics HTTP/1.1\r\nHost: [::1]:1\r\nOrigin: http://[::1]:1", 200),
-        ("GET / HTTP/1.1\r\nHost: rebound.test", 403),
-        ("GET / HTTP/1.1\r\nHost: localhost\r\nHost: rebound.test", 403),
-        ("GET / HTTP/1.0", 403),
+        ("GET / HTTP/1.1\r\nHost: localhost\r\nSec-Fetch-Site: cross-site", 200),
         ("GET /api/topics HTTP/1.1\r\nHost: localhost:1\r\nOrigin: http://localhost:2", 403),
         ("GET /api/topics HTTP/1.1\r\nHost: localhost\r\nSec-Fetch-Site: cross-site", 403),
         ("GET /api/topics HTTP/1.1\r\nHost: localhost\r\nSec-Fetch-Site: same-site", 403),
@@ -173,7 +171,8 @@ fn console_serves_only_same_origin_localhost_reads_even_with_600_idle_connection
         ("GET /../Cargo.toml HTTP/1.1\r\nHost: localhost", 404),
         ("hello", 400),
     ] {
-        let (actual, head, _) = console.exchange(request);
+        let (actual, head, _) =
+            console.exchange(&format!("{request}\r\nAuthorization: Bearer {}", console.token));
         assert_eq!(actual, status, "{request}");
         assert!(head.contains("Content-Security-Policy: default-src 'none';"), "{head}");
     }

@@ -1,5 +1,6 @@
 //! Headless Chromium, driven by the DevTools protocol over a pipe.
 
+use super::fixture::Console;
 use crate::common::temporary;
 use runtime::fs::TemporaryDir;
 use serde_json::{Value, json};
@@ -54,12 +55,29 @@ impl Browser {
         let output = BufReader::new(child.stdout.take().unwrap());
         let (tab, errors) = (Value::Null, Vec::new());
         let mut browser = Self { child, output, tab, last_id: 0, errors, _profile: profile };
-        let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }));
-        let attach = json!({ "targetId": target["targetId"], "flatten": true });
-        browser.tab = browser.call("Target.attachToTarget", attach)["sessionId"].take();
-        browser.call("Runtime.enable", json!({}));
-        browser.call("Log.enable", json!({}));
+        browser.new_tab();
         browser
+    }
+
+    /// Opens a blank tab, to which the following calls go.
+    pub(super) fn new_tab(&mut self) {
+        self.tab = Value::Null;
+        let target = self.call("Target.createTarget", json!({ "url": "about:blank" }));
+        let attach = json!({ "targetId": target["targetId"], "flatten": true });
+        self.tab = self.call("Target.attachToTarget", attach)["sessionId"].take();
+        self.call("Runtime.enable", json!({}));
+        self.call("Log.enable", json!({}));
+    }
+
+    pub(super) fn navigate(&mut self, url: &str) {
+        self.call("Page.navigate", json!({ "url": url }));
+    }
+
+    /// Signs in with the address that the console has printed, and opens a view.
+    pub(super) fn open(&mut self, console: &Console, view: &str) {
+        self.navigate(&console.url);
+        self.shows(&[" · read-only", "Quotas"]);
+        self.navigate(&format!("http://{}/#/{view}", console.address));
     }
 
     pub(super) fn call(&mut self, method: &str, params: Value) -> Value {

@@ -145,10 +145,7 @@ fn records_page_shows_decoded_records_and_failures_with_their_reason() {
         (Browser::start(), broker_with_records(), registry(schema_at));
     let console = Console::start_with(&broker.address, &["--schema-registry", &url]);
     console.until("/api/records?topic=t", |body| body["records"][6].is_object());
-    browser.call(
-        "Page.navigate",
-        json!({ "url": format!("http://{}/#/records?topic=t", console.address) }),
-    );
+    browser.open(&console, "records?topic=t");
     browser.shows(&[
         "Partition:offset",
         r#"{"total":20,"note":{"text":"hi"}}"#,
@@ -224,8 +221,7 @@ fn records_page_shows_the_branch_of_a_union() {
     let broker = broker_with_values(None, &[framed(1, b"\x02")]);
     let console = Console::start_with(&broker.address, &["--schema-registry", &url]);
     console.until("/api/records?topic=t", |body| body["records"][0].is_object());
-    let page = format!("http://{}/#/records?topic=t", console.address);
-    browser.call("Page.navigate", json!({ "url": page }));
+    browser.open(&console, "records?topic=t");
     browser.shows(&["Withdrawal {}"]);
     browser.run("for (const row of document.querySelectorAll('summary')) row.click()");
     browser.shows(&["Union branches", "bank.Withdrawal"]);

@@ -29,6 +29,10 @@ pub(super) const EXPLANATION: &str = "billing is 3 h behind: 2 records are in pa
 pub(crate) struct Console {
     pub(super) child: Process,
     pub(super) address: String,
+    /// The address that the console has printed.
+    pub(super) url: String,
+    /// The token that the console has printed or read from its file.
+    pub(super) token: String,
 }
 
 impl Console {
@@ -39,14 +43,20 @@ impl Console {
     pub(crate) fn start_with(bootstrap: &str, flags: &[&str]) -> Self {
         let mut command = Command::new(WEIR);
         command
-            .args(["ui", "--listen", "127.0.0.1:0", "--interval", "200ms", "-b", bootstrap])
+            .args(["ui", "--interval", "200ms", "-b", bootstrap])
+            .args((!flags.contains(&"--listen")).then_some("--listen=127.0.0.1:0"))
             .args(flags)
             .stdout(Stdio::piped());
         let mut child = Process::spawn(&mut command).unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let address = line.split('/').nth(2).expect("the console prints its URL").to_owned();
-        Self { child, address }
+        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        let [url, printed] = [(); 2].map(|()| {
+            let line = lines.next().expect("the console prints two lines").unwrap();
+            line.rsplit(' ').next().unwrap().to_owned()
+        });
+        let address = url.split('/').nth(2).expect("the console prints its URL").to_owned();
+        let file = flags.iter().skip_while(|flag| **flag != "--token-file").nth(1);
+        let token = file.map_or(printed, |file| std::fs::read_to_string(file).unwrap());
+        Self { child, address, url, token: token.trim_start_matches('\u{feff}').trim().to_owned() }
     }
 
     /// Sends a request head, and returns the status, the head and the body of the response.
@@ -61,7 +71,10 @@ impl Console {
     }
 
     pub(super) fn get(&self, path: &str) -> (u16, String, String) {
-        self.exchange(&format!("GET {path} HTTP/1.1\r\nHost: {}", self.address))
+        let Self { address, token, .. } = self;
+        self.exchange(&format!(
+            "GET {path} HTTP/1.1\r\nHost: {address}\r\nAuthorization: Bearer {token}"
+        ))
     }
 
     pub(crate) fn json(&self, path: &str) -> Value {

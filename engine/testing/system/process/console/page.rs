@@ -13,7 +13,7 @@ fn console_page_explains_lag_shows_html_as_text_and_recovers_after_a_broker_outa
     let mut broker = broker_with_data();
     let console = Console::start(&broker.address);
     let phone = json!({ "width": 390, "height": 800, "deviceScaleFactor": 1, "mobile": false });
-    browser.call("Page.navigate", json!({ "url": format!("http://{}/", console.address) }));
+    browser.open(&console, "");
     browser.shows(&["1 of 1", &broker.address, EXPLANATION, AS_TEXT, "weir cluster health"]);
     check_groups(&mut browser);
     check_records(&mut browser);

@@ -120,8 +120,7 @@ fn quotas_page_escapes_client_ids_and_explains_acl_denial_and_missing_metrics_ad
     let mut browser = Browser::start();
     let (broker, metrics) = (broker_with_quotas(), metrics_server(broker_page));
     let console = Console::start_with(&broker.address, &["--metrics-address", &metrics]);
-    let page = |console: &Console| json!({ "url": format!("http://{}/#/quotas", console.address) });
-    browser.call("Page.navigate", page(&console));
+    browser.open(&console, "quotas");
     browser.shows(&[
         "10.0 MiB/s",
         "5 partitions/s",
@@ -141,7 +140,7 @@ fn quotas_page_escapes_client_ids_and_explains_acl_denial_and_missing_metrics_ad
 
     let denying = broker_that_denies_everything();
     let denied = Console::start(&denying.address);
-    browser.call("Page.navigate", page(&denied));
+    browser.open(&denied, "quotas");
     browser.shows(&["The ACLs deny access to the quotas", "--metrics-address HOST:PORT"]);
     assert_eq!(browser.errors, [""; 0]);
 }

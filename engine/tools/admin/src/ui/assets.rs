@@ -3,7 +3,7 @@
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the content type and the content of each file.
-const FILES: [(&str, &str, &str); 15] = [
+const FILES: [(&str, &str, &str); 16] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
@@ -17,6 +17,7 @@ const FILES: [(&str, &str, &str); 15] = [
     ("/main.js", SCRIPT, include_str!("page/main.js")),
     ("/quotas.js", SCRIPT, include_str!("page/quotas.js")),
     ("/records.js", SCRIPT, include_str!("page/records.js")),
+    ("/session.js", SCRIPT, include_str!("page/session.js")),
     ("/topics.js", SCRIPT, include_str!("page/topics.js")),
     ("/widgets.js", SCRIPT, include_str!("page/widgets.js")),
 ];

@@ -1,7 +1,7 @@
 //! `weir ui`: a read-only web console, served by a client of any Kafka cluster.
 //!
 //! In: flags and HTTP requests. Out: the embedded page and JSON. Never: a request that changes the
-//! cluster, or a response to another machine without the token.
+//! cluster, or its data in a response to a request without the token.
 
 mod api;
 mod assets;
@@ -45,12 +45,11 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Args)]
 struct Options {
-    /// Address to serve the console on; one beyond loopback requires a token, and port 0 selects a
-    /// free port
+    /// Address to serve the console on; port 0 selects a free port
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9480", value_parser = guard::listen_address)]
     listen: SocketAddr,
-    /// Require the token in this file (default: WEIR_UI_TOKEN; beyond loopback, else a random
-    /// token, which is printed)
+    /// Require the token in this file (default: WEIR_UI_TOKEN, or else a random token, which is
+    /// printed)
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Time between two samples of the cluster, from 100ms to 1h
@@ -112,7 +111,7 @@ fn serve(matches: &ArgMatches) -> Result<(), String> {
         flags.extend(["--profile".to_owned(), name]);
     }
     let console = Rc::new(Console {
-        token: Token::select(options.token_file.as_deref(), !options.listen.ip().is_loopback())?,
+        token: Token::select(options.token_file.as_deref())?,
         registry: options.registry.open(&settings)?,
         registry_url: options.registry.url().map(model::text::redacted),
         ..Console::new(bootstrap, settings, options.interval, flags)
@@ -127,14 +126,7 @@ fn serve(matches: &ArgMatches) -> Result<(), String> {
         };
         let listener = Listener::bind(options.listen, false).map_err(cannot_listen)?;
         let address = listener.local_address().map_err(cannot_listen)?;
-        let hint = match &console.token {
-            Some(Token { text, is_generated: true }) => {
-                format!("Sign in with any user name, and this token as the password: {text}\n")
-            }
-            Some(_) => "Sign in with any user name, and the token as the password.\n".to_owned(),
-            None => String::new(),
-        };
-        let _ = write!(std::io::stdout(), "The console is at http://{address}/\n{hint}");
+        let _ = write!(std::io::stdout(), "{}", console.token.invitation(address));
         runtime::spawn(sampling::run(Rc::clone(&console)));
         runtime::spawn(server::run(console, listener));
         signals.wait().await;

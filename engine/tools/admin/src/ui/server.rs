@@ -1,11 +1,12 @@
 //! Serves the console's page and its API, with the headers that confine the page.
 
-use super::http::{Failure, Request, Response, Status};
+use super::http::{Failure, Request, Response, Status, json_response};
 use super::state::Console;
-use super::{api, assets, guard};
+use super::{api, assets, guard, token};
 use http::incoming::Received;
 use http::server::{self, InvalidRequest, Options};
 use runtime::socket::Listener;
+use serde_json::json;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -39,24 +40,29 @@ pub(super) async fn run(console: Rc<Console>, listener: Listener) {
 
 async fn respond(console: Rc<Console>, request: Result<Received, InvalidRequest>) -> Response {
     let mut response = match request {
-        Ok(request) => route(&console, &request.into()).await,
+        Ok(request) => route(&console, &request.into()).await.unwrap_or_else(Into::into),
         Err(invalid) => Failure::from(invalid).into(),
     };
     response.headers.extend(COMMON_HEADERS.map(|(name, value)| (name, value.to_owned())));
-    if response.status == Status::Unauthorized {
-        response.headers.push(("WWW-Authenticate", r#"Basic realm="Weir console""#.to_owned()));
-    }
     response
 }
 
-async fn route(console: &Console, request: &Request) -> Response {
-    if let Err(failure) = guard::check(request, console.token.as_ref()) {
-        return failure.into();
+async fn route(console: &Console, request: &Request) -> Result<Response, Failure> {
+    guard::check_method(request)?;
+    if let Some((content_type, content)) = assets::find(&request.path) {
+        return Ok(Response::new(Status::Ok, content_type, content.to_owned()));
     }
-    match assets::find(&request.path) {
-        Some((content_type, content)) => {
-            Response::new(Status::Ok, content_type, content.to_owned())
-        }
-        None => api::respond(console, request).await,
-    }
+    guard::check_origin(request)?;
+    let response = match request.path.as_str() {
+        "/api/session" => (console.token.sign_in(request))
+            .map(|key| json_response(Status::Ok, &json!({ "key": key }))),
+        _ if console.token.is_in(request) => Some(api::respond(console, request).await),
+        _ => None,
+    };
+    Ok(response.unwrap_or_else(|| {
+        let why = "The console needs its token, as a bearer token or as the password of any user.";
+        let mut refusal = Response::from(Failure::new(Status::Unauthorized, why));
+        refusal.headers.push(("WWW-Authenticate", token::challenge(request).to_owned()));
+        refusal
+    }))
 }

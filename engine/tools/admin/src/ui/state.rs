@@ -19,7 +19,7 @@ pub(super) struct Console {
     pub(super) interval: Duration,
     /// The flags that connect a `weir` command to the same cluster.
     pub(super) connection_flags: Vec<String>,
-    pub(super) token: Option<Token>,
+    pub(super) token: Token,
     pub(super) registry: Option<Registry>,
     /// The registry's URL without its credentials, for the suggested commands.
     pub(super) registry_url: Option<String>,
@@ -48,7 +48,7 @@ impl Console {
             settings,
             interval,
             connection_flags,
-            token: None,
+            token: Token::generate(),
             registry: None,
             registry_url: None,
             snapshot: RefCell::default(),

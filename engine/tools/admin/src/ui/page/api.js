@@ -1,25 +1,56 @@
 // Requests to the server of the console.
 
 export const SERVER_DOWN = "The console cannot reach weir ui. Start the command again.";
+const KEY_ITEM = "weir-session-key";
+
+// Unlike a cookie, local storage is not sent to the other ports of this host. A browser may deny
+// the storage, and the key then lasts as long as this page.
+let keyOfPage = "";
+
+function sessionKey() {
+  try {
+    return localStorage.getItem(KEY_ITEM) ?? keyOfPage;
+  } catch {
+    return keyOfPage;
+  }
+}
+
+function request(path, timeoutMs, secret = sessionKey()) {
+  return fetch(location.origin + path, { headers: { Authorization: `Bearer ${secret}` }, signal: AbortSignal.timeout(timeoutMs) });
+}
 
 /** The JSON at a path. Every failure becomes an object with `error`. */
-export async function get(path) {
+export async function get(path, timeoutMs = 30000, secret) {
   try {
-    return await (await fetch(location.origin + path)).json();
+    const response = await request(path, timeoutMs, secret);
+    return { ...(await response.json()), isSignedOut: response.status === 401 };
   } catch {
     return { error: SERVER_DOWN };
   }
 }
 
-/** Saves the response as a file, and returns why the scan stopped or the error. */
-export async function download(path, fileName) {
+/** Exchanges the token or a sign-in code for a session key, and returns the response. */
+export async function signIn(secret) {
+  if (/[^!-~]/.test(secret)) return { isSignedOut: true };
+  const session = await get("/api/session", undefined, secret);
+  if (!session.key) return session;
+  keyOfPage = session.key;
   try {
-    const response = await fetch(location.origin + path);
+    localStorage.setItem(KEY_ITEM, session.key);
+  } catch {
+    // The page has the key.
+  }
+  return session;
+}
+
+/** The response as a temporary address in `href` with its `headers`, or an object with `error`. */
+export async function download(path) {
+  try {
+    const response = await request(path, 300000);
     if (!response.ok) return await response.json();
     const href = URL.createObjectURL(await response.blob());
-    Object.assign(document.createElement("a"), { href, download: fileName }).click();
     setTimeout(() => URL.revokeObjectURL(href), 60000);
-    return { stopped: response.headers.get("Weir-Stopped"), records: Number(response.headers.get("Weir-Records")) };
+    return { href, headers: response.headers };
   } catch {
     return { error: SERVER_DOWN };
   }

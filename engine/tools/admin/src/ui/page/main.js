@@ -8,6 +8,7 @@ import { clock } from "./format.js";
 import { group, groups } from "./groups.js";
 import { quotas } from "./quotas.js";
 import { records, startRecords } from "./records.js";
+import { redeemCode, signInForm } from "./session.js";
 import { topic, topics } from "./topics.js";
 import { address, commands, notice } from "./widgets.js";
 
@@ -41,6 +42,10 @@ class Page {
 
   isCurrent() {
     return this === current;
+  }
+
+  reload() {
+    visit();
   }
 
   open(hash) {
@@ -85,6 +90,7 @@ class Page {
   }
 
   content(data) {
+    if (data.isSignedOut) return signInForm(this);
     if (data.status?.state === "connecting") return [h("p", { class: "empty" }, "Connecting to the cluster…")];
     if (data.status && !data.status.sampled_at_ms) return [];
     if (!data.commands) return [notice("warning", data.error)];
@@ -104,8 +110,10 @@ class Page {
   }
 }
 
-function visit() {
+async function visit() {
+  const refusal = await redeemCode();
   current = new Page(location.hash);
+  current.state.refusal = refusal;
   const { route, query } = current;
   document.title = `${printable(query.name ?? query.topic ?? route.tab)} · Weir`;
   update(element("nav"), TABS.map(([label, href]) => h("a", { href, "aria-current": label === route.tab && "page" }, label)));

@@ -48,7 +48,9 @@ async function follow(page) {
 
 async function save(page, query, fileName) {
   page.set("exported", "Exporting…");
-  const { error, stopped, records } = await download(address("/api/export", query), fileName);
+  const { error, href, headers } = await download(address("/api/export", query));
+  const [stopped, records] = [headers?.get("Weir-Stopped"), Number(headers?.get("Weir-Records"))];
+  if (href) h("a", { href, download: fileName }).click();
   const incomplete = stopped === "limit" ? "The topic has more; weir consume exports them all." : STOPPED[stopped] ?? "";
   page.set("exported", error ?? `Exported ${plural(records, "record")}. ${query.limit ? "" : incomplete}`);
 }

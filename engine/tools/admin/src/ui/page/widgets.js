@@ -1,5 +1,6 @@
 // The parts that views share: links, cards, tiles, tables and the list of commands.
 
+import { download } from "./api.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
 
@@ -73,12 +74,18 @@ export function table(page, id, rows, emptyText, columns) {
 export const numeric = (title, field, format, classes = "") =>
   [title, `number ${classes}`, (row) => format(row[field]), (row) => (row[field] == null ? null : Number(row[field]))];
 
+export const copyButton = (page, text, label) =>
+  navigator.clipboard && h("button", { class: "small", onclick: () => navigator.clipboard.writeText(text).then(() => page.set("copied", text)) },
+    page.state.copied === text ? "Copied" : label);
+
 /** The commands that show the same data, and the link to it as JSON. */
 export function commands(page, lines, json) {
-  const copy = (line) => () => navigator.clipboard.writeText(line).then(() => page.set("copied", line));
+  // A navigation cannot send the session key.
+  const onclick = async (event) => {
+    event.preventDefault();
+    location.assign((await download(json)).href ?? json);
+  };
   return h("div", { class: "commands" },
-    h("p", {}, "The same from the command line, or ", h("a", { href: json }, "as JSON"), ":"),
-    lines.map((line) => h("div", { class: "command" },
-      h("code", {}, line),
-      navigator.clipboard && h("button", { class: "small", onclick: copy(line) }, page.state.copied === line ? "Copied" : "Copy"))));
+    h("p", {}, "The same from the command line, or ", h("a", { href: json, onclick }, "as JSON"), ":"),
+    lines.map((line) => h("div", { class: "command" }, h("code", {}, line), copyButton(page, line, "Copy"))));
 }
