@@ -6,6 +6,7 @@ mod api;
 mod browser;
 mod decoding;
 mod decoding_limits;
+mod evidence;
 pub(crate) mod fixture;
 mod page;
 mod quotas;

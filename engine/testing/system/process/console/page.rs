@@ -38,7 +38,11 @@ fn console_page_explains_lag_shows_html_as_text_and_recovers_after_a_broker_outa
     }
 
     broker.kill();
-    browser.shows(&["The cluster is unreachable", "cannot reach broker", "The data below is from"]);
+    browser.shows(&[
+        "The cluster is unreachable",
+        "cannot reach broker",
+        "The names below are from",
+    ]);
     broker.kill_and_restart();
     eventually("the banner is gone", || match browser.evaluate("$('#banner').innerText")? {
         banner if banner == "" => Ok(()),

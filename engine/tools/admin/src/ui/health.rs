@@ -8,6 +8,8 @@ use std::cmp::Reverse;
 pub(super) enum Severity {
     /// Clients still work, with less redundancy or space, or something is unknown.
     Warning,
+    /// The console has no current sample.
+    Unknown,
     /// Some requests of clients fail.
     Critical,
 }
@@ -16,6 +18,7 @@ impl Severity {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Warning => "warning",
+            Self::Unknown => "unknown",
             Self::Critical => "critical",
         }
     }
@@ -48,17 +51,18 @@ pub(super) fn problems(console: &Console) -> Vec<Problem> {
         return vec![problem(Severity::Critical, format!("The cluster is unreachable: {why}."))];
     }
     let Some(snapshot) = console.snapshot.borrow().clone() else {
-        return vec![problem(Severity::Warning, "The cluster has not responded yet.".to_owned())];
+        return vec![problem(Severity::Unknown, "The cluster has not responded yet.".to_owned())];
     };
+    if console.is_outdated() {
+        let overdue = "The next sample is overdue, so the current state is unknown.";
+        return vec![problem(Severity::Unknown, overdue.to_owned())];
+    }
     let mut problems = Vec::from_iter(snapshot.checks.iter().filter_map(of_check));
     let unknown = snapshot.health_error.iter();
     problems.extend(
         unknown.map(|why| problem(Severity::Critical, format!("The health checks failed: {why}."))),
     );
-    let overdue = "The next sample is overdue, so the current state is unknown.";
-    let warnings =
-        snapshot.warnings.iter().cloned().chain(console.is_outdated().then(|| overdue.to_owned()));
-    problems.extend(warnings.map(|text| problem(Severity::Warning, text)));
+    problems.extend(snapshot.warnings.iter().map(|text| problem(Severity::Warning, text.clone())));
     problems.sort_by_key(|problem| Reverse(problem.severity));
     problems
 }
@@ -77,15 +81,15 @@ mod tests {
         let worst = |outcome, age_ms: i64| {
             let (finding, interval) = (String::new(), Duration::from_secs(600));
             let checks = vec![Check { name: "new", outcome, affected: 0, finding, remedy: None }];
-            let sample =
-                Snapshot { checks, time_ms: clock::unix_ms() - age_ms, ..Snapshot::default() };
+            let (time_ms, taken_at) = (clock::unix_ms() - age_ms, clock::now());
+            let sample = Snapshot { checks, time_ms, taken_at, ..Snapshot::default() };
             let console = Console::new(String::new(), Settings::default(), interval, Vec::new());
             console.snapshot.replace(Some(Rc::new(sample)));
             problems(&console).first().map(|problem| problem.severity)
         };
         assert_eq!([worst(Outcome::Ok, 600_000), worst(Outcome::Skipped, 0)], [None; 2]);
-        assert_eq!(worst(Outcome::Ok, 3_600_000), Some(Severity::Warning));
+        assert_eq!(worst(Outcome::Ok, 3_600_000), Some(Severity::Unknown));
         assert_eq!(worst(Outcome::Unknown, 0), Some(Severity::Warning));
-        assert_eq!(worst(Outcome::Critical, 3_600_000), Some(Severity::Critical));
+        assert_eq!(worst(Outcome::Critical, 0), Some(Severity::Critical));
     }
 }

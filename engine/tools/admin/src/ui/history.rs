@@ -1,7 +1,7 @@
 //! The recent lag and rates of the cluster, each topic and each group, in bounded memory.
 
 use super::lag::Summary;
-use super::snapshot::{Snapshot, total};
+use super::snapshot::{Snapshot, rate_of, total};
 use std::collections::{BTreeMap, VecDeque};
 
 /// One hour at the default interval.
@@ -70,8 +70,9 @@ pub(super) fn points(snapshot: &Snapshot) -> BTreeMap<Series, Point> {
     let external = snapshot.topics.values().filter(|topic| !topic.is_internal);
     let cluster = Point {
         lag: total(points.values().map(|point| point.lag)).filter(|_| is_complete),
-        rate_in: total(external.map(|topic| topic.rate())),
-        rate_out: total(points.values().map(|point| point.rate_out)),
+        rate_in: rate_of(external.flat_map(|topic| topic.partitions.values())),
+        rate_out: total(points.values().map(|point| point.rate_out))
+            .filter(|_| snapshot.has_all_groups()),
     };
     points.insert(Series::Cluster, cluster);
     for (name, topic) in &snapshot.topics {

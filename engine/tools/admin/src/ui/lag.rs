@@ -1,6 +1,6 @@
 //! Sums up the lag of a group and explains it in one sentence.
 
-use super::snapshot::{Group, Snapshot, total};
+use super::snapshot::{Group, Snapshot, rate_of, total};
 use client::lag::Total;
 
 /// Consumers commit every 5 s by default, so a healthy group lags by up to about this time.
@@ -62,7 +62,7 @@ impl Summary {
         Self {
             lag,
             lag_seconds: age.filter(|seconds| *seconds > 0.0 || lag.unavailable == 0),
-            rate_in: total(logs().map(|log| log.rate)),
+            rate_in: rate_of(logs()),
             rate_out: total(positions().map(|position| position.rate)),
             members: group.members.as_ref().map(Vec::len),
             partitions: group.partitions.len(),
@@ -87,8 +87,9 @@ impl Summary {
         }
     }
 
-    pub(super) fn outdated_if(self, is_outdated: bool) -> Self {
-        Self { is_doubtful: self.is_doubtful || is_outdated, ..self }
+    /// The summary of any group in an outdated sample.
+    pub(super) fn outdated() -> Self {
+        Self { is_doubtful: true, ..Self::default() }
     }
 
     pub(super) fn progress(&self) -> Progress {

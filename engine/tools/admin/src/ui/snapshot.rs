@@ -131,6 +131,11 @@ impl Snapshot {
             && offsets.flat_map(|topic| topic.partitions.values()).all(|one| one.leader.is_some())
     }
 
+    /// Stale metadata cannot prove that no partition has a fault.
+    pub(super) fn fault_count(&self, count: usize) -> Option<usize> {
+        (count > 0 || !self.is_stale).then_some(count)
+    }
+
     pub(super) fn partition(&self, (topic, index): &PartitionId) -> Option<&Partition> {
         self.topics.get(topic)?.partitions.get(index)
     }
@@ -149,6 +154,12 @@ impl Snapshot {
 
 impl Topic {
     pub(super) fn rate(&self) -> Option<f64> {
-        total(self.partitions.values().map(|partition| partition.rate))
+        rate_of(self.partitions.values())
     }
+}
+
+/// The produce rate of these partitions, unless a leader has not reported its offsets.
+pub(super) fn rate_of<'a>(partitions: impl Iterator<Item = &'a Partition> + Clone) -> Option<f64> {
+    let is_complete = partitions.clone().all(|one| one.leader.is_none() || one.end.is_some());
+    total(partitions.map(|partition| partition.rate)).filter(|_| is_complete)
 }

@@ -70,9 +70,11 @@ impl Console {
 
     /// Whether the last attempt to sample failed, or the next sample is overdue.
     pub(super) fn is_outdated(&self) -> bool {
-        let age_ms = clock::unix_ms().saturating_sub(self.latest().time_ms);
-        let limit = self.interval * 2 + self.settings.timeout();
-        self.error.borrow().is_some() || age_ms > limit.as_millis() as i64
+        let (sample, limit) = (self.latest(), self.interval * 2 + self.settings.timeout());
+        // The monotonic clock stands still while the machine sleeps, and the other can be set back.
+        self.error.borrow().is_some()
+            || clock::unix_ms().saturating_sub(sample.time_ms) > limit.as_millis() as i64
+            || clock::now() > sample.taken_at + limit
     }
 
     /// The last successful sample, or an empty one.

@@ -1,13 +1,13 @@
 //! `/api/cluster` and `/api/broker`.
 
 use super::commands::command;
-use super::fields::{history, merged, partition};
+use super::fields::{history, merged, partition, sum};
 use super::{groups, topics};
 use crate::ui::health::{self, Problem, Severity};
 use crate::ui::history::Series;
 use crate::ui::http::{Failure, Status};
 use crate::ui::lag::Progress;
-use crate::ui::snapshot::{Broker, Partition, Snapshot, total};
+use crate::ui::snapshot::{Broker, Partition, Snapshot};
 use crate::ui::state::Console;
 use serde_json::{Value, json};
 
@@ -38,17 +38,21 @@ pub(super) fn overview(console: &Console) -> Value {
         "problems": problems.collect::<Value>(),
         "controller": { "id": snapshot.controller.id, "voters": snapshot.controller.voters },
         "brokers": brokers.collect::<Value>(),
-        "is_stale": snapshot.is_stale,
+        "is_stale": snapshot.is_stale || console.is_outdated(),
         "topic_count": snapshot.topics.len(),
+        "internal_topic_count": snapshot.topics.values().filter(|topic| topic.is_internal).count(),
+        "has_all_topics": !snapshot.hides_topics,
         "partitions": {
             "total": count(|_| true),
-            "offline": count(|one| one.leader.is_none()),
-            "under_replicated": count(|one| one.is_under_replicated),
-            "under_min_isr": snapshot.under_min_isr,
+            "offline": snapshot.fault_count(count(|one| one.leader.is_none())),
+            "under_replicated": snapshot.fault_count(count(|one| one.is_under_replicated)),
+            "under_min_isr": snapshot.under_min_isr.and_then(|count| snapshot.fault_count(count)),
         },
         "unhealthy_partitions": unhealthy.take(PARTITIONS_SHOWN).collect::<Value>(),
         "group_count": groups.len(),
         "groups_behind": behind.count(),
+        "groups_unknown": groups.iter().filter(|one| one.summary.progress() == Progress::Unknown).count(),
+        "has_all_groups": snapshot.has_all_groups(),
         "groups": groups.iter().take(GROUPS_SHOWN).map(|one| groups::row(console, one)).collect::<Value>(),
         "history": history(console, &Series::Cluster),
         "commands": (["health", "brokers"].map(|verb| command(console, &["cluster", verb], &[]))),
@@ -76,14 +80,15 @@ fn broker_row(snapshot: &Snapshot, id: i32, broker: &Broker) -> Value {
         json!({
             "path": directory.path,
             "online": directory.is_online,
-            "bytes": directory.bytes,
+            "bytes": directory.is_online.then_some(directory.bytes),
             "total_bytes": directory.total_bytes,
             "free_bytes": directory.free_bytes,
             "low_on_space": directory.is_low_on_space,
         })
     });
     let partitions = || snapshot.topics.values().flat_map(|topic| topic.partitions.values());
-    json!({
+    let bytes = broker.directories.iter().map(|one| one.is_online.then_some(one.bytes));
+    let fields = json!({
         "id": id,
         "address": broker.address,
         "rack": broker.rack,
@@ -91,7 +96,7 @@ fn broker_row(snapshot: &Snapshot, id: i32, broker: &Broker) -> Value {
         "error": broker.error,
         "leaders": partitions().filter(|one| one.leader == Some(id)).count(),
         "replicas": partitions().filter(|one| one.replicas.contains(&id)).count(),
-        "bytes": total(broker.directories.iter().map(|directory| Some(directory.bytes))),
         "directories": directories.collect::<Value>(),
-    })
+    });
+    merged(fields, sum("bytes", bytes))
 }

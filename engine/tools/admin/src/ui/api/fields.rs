@@ -1,8 +1,9 @@
 //! The JSON fields that several routes share.
 
 use crate::ui::history::{Point, Series};
-use crate::ui::snapshot::Partition;
+use crate::ui::snapshot::{Partition, total};
 use crate::ui::state::Console;
+use runtime::clock;
 use serde_json::{Value, json};
 
 /// The number of points in the small curves of a table.
@@ -14,6 +15,13 @@ pub(super) fn offset(offset: Option<i64>) -> Value {
 
 pub(super) fn rounded(value: Option<f64>) -> Value {
     json!(value.map(|value| (value * 100.0).round() / 100.0))
+}
+
+/// The field `name` has the sum if every value is known, and `name_at_least` that of the known ones.
+pub(super) fn sum(name: &str, values: impl Iterator<Item = Option<i64>> + Clone) -> Value {
+    let at_least = total(values.clone());
+    let exact = at_least.filter(|_| values.into_iter().all(|value| value.is_some()));
+    json!({ name: exact, format!("{name}_at_least"): at_least })
 }
 
 /// The fields of two objects in one.
@@ -33,7 +41,8 @@ pub(super) fn history(console: &Console, series: &Series) -> Value {
             "records_out_per_second": rounded(point.rate_out),
         })
     };
-    console.history.borrow().last(series, usize::MAX).into_iter().map(point).collect()
+    let gap = console.is_outdated().then(|| (clock::unix_ms(), Point::default()));
+    console.history.borrow().last(series, usize::MAX).into_iter().chain(gap).map(point).collect()
 }
 
 pub(super) fn trend(console: &Console, series: &Series, value: fn(&Point) -> Value) -> Value {

@@ -28,7 +28,7 @@ pub(super) struct Summarized<'a> {
 }
 
 fn summary(console: &Console, snapshot: &Snapshot, group: &Group) -> Summary {
-    Summary::of(snapshot, group).outdated_if(console.is_outdated())
+    if console.is_outdated() { Summary::outdated() } else { Summary::of(snapshot, group) }
 }
 
 /// The selected groups, with the most lag first.
@@ -56,9 +56,10 @@ pub(super) fn row(
         "coordinator": group.coordinator,
         "error": group.error,
         "member_count": summary.members,
-        "partition_count": summary.partitions,
+        "partition_count": group.partitions.len(),
         "unassigned_partitions": summary.unassigned,
         "lag": summary.lag.records,
+        "lag_at_least": summary.lag.at_least,
         "uncommitted_records": summary.lag.uncommitted,
         "deleted_unread": summary.lag.deleted.unwrap_or(0),
         "lag_seconds": rounded(summary.lag_seconds),
@@ -102,7 +103,7 @@ pub(super) fn describe(console: &Console, name: &str) -> Result<Value, Failure> 
         })
     });
     let details = json!({
-        "members": members.collect::<Value>(),
+        "members": group.members.is_some().then(|| members.collect::<Value>()),
         "partitions": partitions.collect::<Value>(),
         "history": history(console, &Series::Group(name.to_owned())),
         "commands": (["lag", "describe", "members"].map(|verb| command(console, &["group", verb], &[name]))),

@@ -8,6 +8,7 @@ mod cluster;
 mod commands;
 mod fields;
 mod groups;
+mod outdated;
 mod quotas;
 mod records;
 mod settings;
@@ -23,6 +24,7 @@ pub(super) async fn respond(console: &Console, request: &Request) -> Response {
         "/api/records" => records::page(console, request).await,
         "/api/acls" => acls::list(console, request).await,
         "/api/settings" => settings::describe(console, request).await,
+        "/api/quotas" => request.allow_only(&[]).map(|()| quotas::list(console)),
         _ => from_sample(console, request),
     };
     let (status, mut body) = match result {
@@ -33,20 +35,23 @@ pub(super) async fn respond(console: &Console, request: &Request) -> Response {
     json_response(status, &body)
 }
 
-/// The routes that send no request to the cluster.
+/// The routes that show the last sample.
 fn from_sample(console: &Console, request: &Request) -> Result<Value, Failure> {
     let name = || request.allow_only(&["name"]).and_then(|()| request.required("name"));
     let id = || request.allow_only(&["id"]).and_then(|()| request.number("id"));
-    match request.path.as_str() {
+    let mut body = match request.path.as_str() {
         "/api/cluster" => request.allow_only(&[]).map(|()| cluster::overview(console)),
         "/api/broker" => cluster::broker(console, id()?),
         "/api/topics" => request.allow_only(&[]).map(|()| topics::list(console)),
         "/api/topic" => topics::describe(console, name()?),
         "/api/groups" => request.allow_only(&[]).map(|()| groups::list(console)),
         "/api/group" => groups::describe(console, name()?),
-        "/api/quotas" => request.allow_only(&[]).map(|()| quotas::list(console)),
         _ => Err(Failure::new(Status::NotFound, "The console has no such path.")),
+    }?;
+    if console.is_outdated() {
+        outdated::forget_state(&mut body);
     }
+    Ok(body)
 }
 
 fn connection_status(console: &Console) -> Value {
@@ -54,6 +59,7 @@ fn connection_status(console: &Console) -> Value {
     let error = console.error.borrow().clone();
     let state = match (&error, sampled_at_ms) {
         (Some(_), _) => "unreachable",
+        (None, Some(_)) if console.is_outdated() => "outdated",
         (None, Some(_)) => "connected",
         (None, None) => "connecting",
     };

@@ -1,11 +1,11 @@
 //! `/api/topics` and `/api/topic`.
 
 use super::commands::command;
-use super::fields::{history, merged, partition, rounded, trend};
+use super::fields::{history, merged, partition, rounded, sum, trend};
 use super::groups;
 use crate::ui::history::Series;
 use crate::ui::http::{Failure, Status};
-use crate::ui::snapshot::{Snapshot, Topic, total};
+use crate::ui::snapshot::{Snapshot, Topic};
 use crate::ui::state::Console;
 use client::lag::Total;
 use model::text::printable;
@@ -21,9 +21,11 @@ pub(super) fn list(console: &Console) -> Value {
     let readers = readers(&snapshot);
     let mut topics: Vec<_> = snapshot.topics.iter().collect();
     topics.sort_by_key(|(name, _)| is_listed_last(&snapshot, name));
-    let topics = topics.into_iter().map(|(name, topic)| row(console, name, topic, &readers));
+    let topics =
+        topics.into_iter().map(|(name, topic)| row(console, &snapshot, name, topic, &readers));
     json!({
         "topics": topics.collect::<Value>(),
+        "is_complete": !snapshot.hides_topics,
         "commands": [
             command(console, &["topic", "list"], &[]),
             command(console, &["group", "lag"], &[]),
@@ -58,7 +60,7 @@ pub(super) fn describe(console: &Console, name: &str) -> Result<Value, Failure> 
             command(console, &["config", "describe", "topic"], &[name]),
         ],
     });
-    Ok(merged(row(console, name, topic, &readers(&snapshot)), details))
+    Ok(merged(row(console, &snapshot, name, topic, &readers(&snapshot)), details))
 }
 
 fn readers(snapshot: &Snapshot) -> Readers<'_> {
@@ -73,23 +75,33 @@ fn readers(snapshot: &Snapshot) -> Readers<'_> {
     readers
 }
 
-fn row(console: &Console, name: &str, topic: &Topic, readers: &Readers<'_>) -> Value {
+fn row(
+    console: &Console,
+    snapshot: &Snapshot,
+    name: &str,
+    topic: &Topic,
+    readers: &Readers<'_>,
+) -> Value {
     let partitions = || topic.partitions.values();
     let mut groups: Vec<_> = readers.get(name).into_iter().flatten().collect();
     groups.sort_by_key(|(_, lag)| Reverse(**lag));
     let groups = groups.into_iter().map(|(name, lag)| json!({ "name": name, "lag": lag }));
-    json!({
+    let sums = merged(
+        sum("records", partitions().map(|one| Some((one.end? - one.start?).max(0)))),
+        sum("bytes", partitions().map(|one| one.bytes)),
+    );
+    let fields = json!({
         "name": name,
         "internal": topic.is_internal,
         "error": topic.error,
         "partition_count": topic.partitions.len(),
         "replication_factor": partitions().map(|one| one.replicas.len()).min(),
-        "offline_partitions": partitions().filter(|one| one.leader.is_none()).count(),
-        "under_replicated_partitions": partitions().filter(|one| one.is_under_replicated).count(),
-        "records": total(partitions().map(|one| Some((one.end? - one.start?).max(0)))),
-        "bytes": total(partitions().map(|one| one.bytes)),
+        "offline_partitions": snapshot.fault_count(partitions().filter(|one| one.leader.is_none()).count()),
+        "under_replicated_partitions": snapshot.fault_count(partitions().filter(|one| one.is_under_replicated).count()),
         "records_in_per_second": rounded(topic.rate()),
         "rate_trend": trend(console, &Series::Topic(name.to_owned()), |point| rounded(point.rate_in)),
         "groups": groups.collect::<Value>(),
-    })
+        "has_all_groups": snapshot.has_all_groups(),
+    });
+    merged(fields, sums)
 }

@@ -1,6 +1,6 @@
 // Requests to the server of the console.
 
-export const SERVER_DOWN = "The console cannot reach weir ui. Start the command again.";
+export const SERVER_DOWN = "weir ui does not respond. Check that the command still runs.";
 const KEY_ITEM = "weir-session-key";
 
 // Unlike a cookie, local storage is not sent to the other ports of this host. A browser may deny

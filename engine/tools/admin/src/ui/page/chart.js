@@ -27,6 +27,7 @@ function curves(xs, values, top, tone) {
 }
 
 export function sparkline(values, tone = "first") {
+  if (!values) return null;
   const xs = values.map((_, index) => (100 * index) / Math.max(values.length - 1, 1));
   return h("svg", { ...BOX, class: "spark", "aria-hidden": "true" }, curves(xs, values, Math.max(1, ...values), tone));
 }

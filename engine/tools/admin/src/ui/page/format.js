@@ -11,6 +11,13 @@ export const compact = orDash((value) =>
 export const rate = orDash((value) => `${value > 0 && value < 10 ? value.toFixed(1) : count(value)}/s`);
 export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 
+/** The field of a row, or its lower bound if only a part is known. */
+export const bounded = (row, field, format) =>
+  (row[field] == null && row[`${field}_at_least`] != null ? `At least ${format(row[`${field}_at_least`])}` : format(row[field]));
+/** Marks the count of a list that may be incomplete. */
+export const atLeast = (isComplete, text) => (isComplete === false ? `At least ${text}` : text);
+export const topicCount = (all, internal) => plural(all - internal, "topic") + (internal ? ` and ${count(internal)} internal` : "");
+
 export const bytes = orDash((value) => {
   const power = Math.min(5, Math.floor(Math.log2(Math.max(value, 1)) / 10));
   const scaled = value / 1024 ** power;

@@ -2,7 +2,7 @@
 
 import { chart, sparkline } from "./chart.js";
 import { h } from "./dom.js";
-import { count, duration, plural, rate } from "./format.js";
+import { bounded, count, duration, plural, rate } from "./format.js";
 import {
   address, badge, card, filterBox, heading, joined, link, matchesFilter, meter, muted, notice, numeric, table, tiles,
 } from "./widgets.js";
@@ -25,7 +25,7 @@ export const groupTable = (page, groups, emptyText) =>
   ]);
 
 export const groups = (page, data) => [
-  heading("Groups", plural(data.groups.length, "group") + (data.is_complete ? "" : ", without those of unavailable coordinators"), filterBox(page, "Filter groups")),
+  heading("Groups", plural(data.groups.length, "group") + (data.is_complete === false ? ", without those of unavailable coordinators" : ""), filterBox(page, "Filter groups")),
   card(null, null, groupTable(page, data.groups.filter((group) => matchesFilter(page, group.name)), "No group matches.")),
 ];
 
@@ -57,10 +57,10 @@ const assignment = (member) =>
   joined(Object.entries(member.assignment ?? {}).map(([topic, partitions]) => [link("topic", topic), ` (${partitions.join(", ")})`]));
 
 export const group = (page, data) => [
-  heading(data.name, [data.type, " group · ", data.state || "state unknown", " · coordinator ", data.coordinator]),
+  heading(data.name, [data.type, " group · ", data.state || "state unknown", " · coordinator ", data.coordinator ?? "unknown"]),
   notice(PROGRESS[data.progress][0], data.explanation, data.error && h("p", {}, data.error)),
   tiles(
-    ["Lag", count(data.lag), "records"],
+    ["Lag", bounded(data, "lag", count), "records"],
     ["Behind", duration(data.lag_seconds), "oldest unread record"],
     ["Produced", rate(data.records_in_per_second), "records"],
     ["Consumed", rate(data.records_out_per_second), "records, by commits"]),

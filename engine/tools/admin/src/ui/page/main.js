@@ -13,6 +13,8 @@ import { topic, topics } from "./topics.js";
 import { address, commands, notice } from "./widgets.js";
 
 const POLL_MS = 2000;
+/** The page withdraws its data when weir ui has not responded to this number of polls. */
+const MISSED_POLLS_MAX = 3;
 const TABS = [["Cluster", "#/"], ["Topics", "#/topics"], ["Groups", "#/groups"], ["Records", "#/records"], ["ACLs", "#/acls"], ["Quotas", "#/quotas"]];
 const ROUTES = new Map([
   ["", { tab: "Cluster", view: cluster, api: () => "/api/cluster" }],
@@ -33,6 +35,7 @@ let current = null;
 class Page {
   state = {};
   openedAt = Date.now();
+  respondedAt = Date.now();
 
   constructor(hash) {
     const [, path, query] = hash.match(/^#?\/?([^?]*)\??(.*)$/s);
@@ -58,17 +61,25 @@ class Page {
     this.draw();
   }
 
+  /** Whether the data of the last response can no longer be trusted. */
+  isSilent() {
+    return this.isServerDown || Date.now() - this.respondedAt > (MISSED_POLLS_MAX + 1) * (this.route.pollMs ?? POLL_MS);
+  }
+
   async poll() {
     while (this.isCurrent()) {
       if (!document.hidden || !this.data) {
         const data = await get(this.route.api(this.query));
         this.isServerDown = data.error === SERVER_DOWN;
-        if (!this.isServerDown) this.data = data;
+        if (!this.isServerDown) [this.data, this.respondedAt] = [data, Date.now()];
         this.draw();
         this.loadDetails();
       }
       const isWaiting = this.data?.status?.state === "connecting";
-      await new Promise((resolve) => setTimeout(resolve, isWaiting ? POLL_MS / 10 : this.route.pollMs ?? POLL_MS));
+      await new Promise((resolve) => {
+        this.wake = resolve;
+        setTimeout(resolve, isWaiting ? POLL_MS / 10 : this.route.pollMs ?? POLL_MS);
+      });
     }
   }
 
@@ -83,14 +94,21 @@ class Page {
   }
 
   banner(status) {
-    if (this.isServerDown) return notice("critical", SERVER_DOWN);
+    const unknown = (...body) => notice("warning", "The state of the cluster is unknown", h("p", {}, body));
+    if (this.isSilent()) {
+      return unknown(`weir ui has not responded since ${clock(this.respondedAt)}. Check that the command still runs. The page keeps trying.`);
+    }
+    const age = status?.sampled_at_ms ? ` The names below are from ${clock(status.sampled_at_ms)}.` : "";
+    if (status?.state === "outdated") return unknown("The next sample is overdue.", age);
     if (status?.state !== "unreachable") return null;
-    const age = status.sampled_at_ms ? ` The data below is from ${clock(status.sampled_at_ms)}.` : "";
-    return notice("critical", "The cluster is unreachable", h("p", {}, status.error), h("p", { class: "muted" }, `The console keeps trying.${age}`));
+    return notice("critical", "The cluster is unreachable, so its state is unknown",
+      h("p", {}, status.error), h("p", { class: "muted" }, `The console keeps trying.${age}`));
   }
 
   content(data) {
     if (data.isSignedOut) return signInForm(this);
+    // Records that were read stay true.
+    if (this.isSilent() && !this.route.start) return [];
     if (data.status?.state === "connecting") return [h("p", { class: "empty" }, "Connecting to the cluster…")];
     if (data.status && !data.status.sampled_at_ms) return [];
     if (!data.commands) return [notice("warning", data.error)];
@@ -105,7 +123,6 @@ class Page {
     const tone = banner ? "critical" : status?.state === "connected" ? "ok" : "neutral";
     update(element("banner"), [banner]);
     update(element("status"), [h("span", {}, h("i", { class: `dot ${tone}` }), status?.bootstrap_server, " · read-only")]);
-    element("view").classList.toggle("stale", Boolean(banner));
     if (this.data) update(element("view"), this.content(this.data));
   }
 }
@@ -122,4 +139,10 @@ async function visit() {
 }
 
 addEventListener("hashchange", visit);
+// A request to a suspended server neither succeeds nor fails, so a timer notices the silence.
+setInterval(() => current?.isSilent() && current.draw(), POLL_MS / 2);
+document.addEventListener("visibilitychange", () => {
+  current?.draw();
+  current?.wake?.();
+});
 visit();

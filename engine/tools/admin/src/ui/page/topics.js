@@ -2,7 +2,7 @@
 
 import { chart, sparkline } from "./chart.js";
 import { h } from "./dom.js";
-import { bytes, count, plural, rate } from "./format.js";
+import { atLeast, bounded, bytes, count, plural, rate, topicCount } from "./format.js";
 import { groupTable } from "./groups.js";
 import {
   address, badge, card, checkbox, filterBox, heading, joined, link, matchesFilter, muted, notice, numeric, table, tiles,
@@ -19,16 +19,17 @@ function topicName(topic) {
   ];
 }
 
-function topicGroups({ groups }) {
+function topicGroups({ groups, has_all_groups: hasAll }) {
   const shown = groups.slice(0, GROUPS_IN_A_ROW).map((group) => [link("group", group.name), muted(`\u00a0${count(group.lag)}`)]);
   if (groups.length > GROUPS_IN_A_ROW) shown.push(muted(`and ${groups.length - GROUPS_IN_A_ROW} more`));
-  return shown.length ? joined(shown) : muted("none");
+  return shown.length ? joined(shown) : muted(hasAll ? "none" : "unknown");
 }
 
 export function topics(page, data) {
   const listed = data.topics.filter((topic) => page.state.internal || !topic.internal);
   return [
-    heading("Topics", plural(listed.length, "topic"), checkbox(page, "internal", "Internal topics"), filterBox(page, "Filter topics")),
+    heading("Topics", atLeast(data.is_complete, topicCount(data.topics.length, data.topics.filter((topic) => topic.internal).length)),
+      checkbox(page, "internal", "Internal topics"), filterBox(page, "Filter topics")),
     card(null, null, table(page, "topics", listed.filter((topic) => matchesFilter(page, topic.name)), "No topic matches.", [
       ["Topic", "name", topicName, (topic) => topic.name],
       numeric("Partitions", "partition_count", count, "wide"),
@@ -41,10 +42,10 @@ export function topics(page, data) {
   ];
 }
 
-export const leaderColumn = ["Leader", "", (row) => row.leader ?? badge("critical", "offline"), (row) => row.leader];
+export const leaderColumn = ["Leader", "", (row) => row.leader ?? (row.isr ? badge("critical", "offline") : badge("neutral", "unknown")), (row) => row.leader];
 export const replicaColumns = [
   ["Replicas", "wide", (row) => row.replicas.join(", ")],
-  ["ISR", "", (row) => (row.isr.length < row.replicas.length ? badge("warning", row.isr.join(", ") || "empty") : row.isr.join(", "))],
+  ["ISR", "", (row) => (row.isr?.length < row.replicas.length ? badge("warning", row.isr.join(", ") || "empty") : row.isr?.join(", ") ?? "–")],
 ];
 
 export function settingsCard(page, data) {
@@ -63,12 +64,12 @@ export const topic = (page, data, settings) => [
     h("a", { class: "button", href: address("#/records", { topic: data.name }) }, "Show records")),
   data.error && notice("critical", data.error),
   tiles(
-    ["Records", count(data.records), "between start and end"],
-    ["Size", bytes(data.bytes), "of one replica"],
+    ["Records", bounded(data, "records", count), "between start and end"],
+    ["Size", bounded(data, "bytes", bytes), "of one replica"],
     ["Produced", rate(data.records_in_per_second), "records"],
-    ["Groups", count(data.groups.length), "read this topic"]),
+    ["Groups", atLeast(data.has_all_groups, count(data.groups.length)), "read this topic"]),
   chart(page, "Records per second", data.history, ["In", "records_in_per_second", rate]),
-  card("Groups", null, groupTable(page, data.group_summaries, "No group reads this topic.")),
+  card("Groups", null, groupTable(page, data.group_summaries, data.has_all_groups ? "No group reads this topic." : "The groups are unknown.")),
   card("Partitions", null, table(page, "partitions", data.partitions, "The topic has no partitions.", [
     ["Partition", "", (row) => h("a", { href: address("#/records", { topic: data.name, partition: row.partition }) }, row.partition),
       (row) => row.partition],

@@ -2,7 +2,7 @@
 
 import { download } from "./api.js";
 import { h } from "./dom.js";
-import { count } from "./format.js";
+import { bounded, count } from "./format.js";
 
 const ROWS_AT_ONCE = 100;
 
@@ -28,7 +28,7 @@ export const card = (title, aside, ...body) =>
 /** Each item is [label, value, note, tone]. */
 export const tiles = (...items) =>
   h("div", { class: "tiles" }, items.map(([label, value, note, tone]) =>
-    h("div", { class: "tile" }, h("span", {}, label), h("b", { class: tone }, value), note && h("span", {}, note))));
+    h("div", { class: "tile" }, h("span", {}, label), h("b", { class: tone }, value === "–" ? "Unknown" : value), note && h("span", {}, note))));
 
 export const meter = (share, tone) =>
   h("svg", { class: `meter ${tone}`, "aria-hidden": "true" }, h("rect", { width: `${100 * share || 0}%`, height: "100%" }));
@@ -53,6 +53,7 @@ function sorted(rows, key, descending) {
  * sort key]. The class `wide` hides a column on a narrow screen.
  */
 export function table(page, id, rows, emptyText, columns) {
+  if (!rows) return h("p", { class: "empty" }, "Unknown");
   if (!rows.length) return h("p", { class: "empty" }, emptyText);
   const { by, descending, shown = ROWS_AT_ONCE } = page.state[id] ?? {};
   const head = columns.map(([title, classes, , key], index) => {
@@ -72,7 +73,7 @@ export function table(page, id, rows, emptyText, columns) {
 
 /** A sortable column of one numeric field. */
 export const numeric = (title, field, format, classes = "") =>
-  [title, `number ${classes}`, (row) => format(row[field]), (row) => (row[field] == null ? null : Number(row[field]))];
+  [title, `number ${classes}`, (row) => bounded(row, field, format), (row) => Number(row[field] ?? row[`${field}_at_least`] ?? -1)];
 
 export const copyButton = (page, text, label) =>
   navigator.clipboard && h("button", { class: "small", onclick: () => navigator.clipboard.writeText(text).then(() => page.set("copied", text)) },

@@ -26,6 +26,7 @@ pub(super) async fn run(console: Rc<Console>) {
     }
     let mut sampler = Sampler::new(&console.bootstrap, &console.settings);
     let (mut trends, mut ages) = (Trends::default(), Ages::default());
+    let mut previous = None;
     loop {
         let next = clock::now() + console.interval;
         match sampler.sample().await {
@@ -35,10 +36,16 @@ pub(super) async fn run(console: Rc<Console>) {
                 console.history.borrow_mut().push(snapshot.time_ms, history::points(&snapshot));
                 let snapshot = Rc::new(snapshot);
                 trends.remember(&snapshot);
-                console.snapshot.replace(Some(snapshot));
+                previous = console.snapshot.replace(Some(snapshot));
                 console.error.replace(None);
             }
             Err(why) => {
+                // An outage can start during a sample, which then misses groups.
+                let last = console.latest();
+                let is_partial = !last.has_all_groups() || !last.warnings.is_empty();
+                if let Some(previous) = previous.take().filter(|_| is_partial) {
+                    console.snapshot.replace(Some(previous));
+                }
                 trends = Trends::default();
                 console.history.borrow_mut().push(clock::unix_ms(), BTreeMap::new());
                 console.error.replace(Some(why));
