@@ -9,6 +9,7 @@ mod commands;
 mod fields;
 mod groups;
 mod outdated;
+mod preview;
 mod quotas;
 mod records;
 mod settings;
