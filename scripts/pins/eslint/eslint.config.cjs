@@ -26,6 +26,6 @@ module.exports = [
   { files: ["**/*.cjs"], languageOptions: { globals: globals("console", "process") } },
   {
     files: ["engine/tools/admin/src/ui/page/*.js"],
-    languageOptions: { globals: globals("history", "location") },
+    languageOptions: { globals: globals("document", "history", "location", "setTimeout") },
   },
 ];

@@ -109,7 +109,7 @@ fn console_api_pages_searches_tails_and_exports_records() {
     let binary = json!({ "bytes": BINARY_BYTES, "truncated": true, "hex": hex });
     assert_eq!((&odd["records"][1]["key"], &odd["records"][1]["value"]), (&Value::Null, &binary));
     let far = console.json(&format!("/api/records?topic=odd&partition=0&offset={LARGE}"));
-    assert_eq!(far["cursor"], format!("0:{LARGE}"));
+    assert!(far["cursor"].as_str().unwrap().ends_with(&format!("/0:{LARGE}")), "{far}");
 
     let (_, head, body) = console.get("/api/export?topic=odd&from=start");
     assert!(head.contains("Weir-Records: 2\r\nWeir-Stopped: end"), "{head}");

@@ -132,7 +132,8 @@ fn console_decodes_records_filters_them_by_field_and_shows_failures_with_their_r
     assert_eq!(offsets("search=%22text%22").0, "1");
     assert_eq!(offsets("filter=value.total>0&value_deserializer=bytes").0, "");
     let stopped = |filter: &str| console.get(&format!("/api/export?topic=t&filter={filter}")).1;
-    assert!(stopped("value.total>0").contains("Weir-Stopped: error"));
+    assert!(stopped("value.total>0").starts_with("HTTP/1.1 502"));
+    assert!(stopped("value.total>0&allow_partial=true").contains("Weir-Stopped: error"));
     assert!(stopped("key>0").contains("Weir-Stopped: end"));
     assert_eq!(offsets("filter=key=1700000000000").0, "6");
     assert_eq!(console.get("/api/records?topic=t&filter=total").0, 400);

@@ -19,7 +19,7 @@ fn console_page_explains_lag_shows_html_as_text_and_recovers_after_a_broker_outa
     check_records(&mut browser);
 
     browser.run("location.hash = '#/records?topic=orders&search=key-3'");
-    browser.shows(&["1 record", "Searched 30 records"]);
+    browser.shows(&["1 record", "Searched all 30 records"]);
     browser.run("$('#live').click()");
     produce_order(&mut broker.client(), 31);
     browser.shows(&["2 records", "key-31"]);
@@ -81,6 +81,6 @@ fn check_records(browser: &mut Browser) {
     browser.shows(&["1 record", "key-28"]);
     browser.run("$('summary').click()");
     browser.shows(&[&format!("\"order\": 28,\n  \"id\": {LARGE}\n"), "Trace-28"]);
-    browser.run("$('.tools button:last-child').click()");
+    browser.run("$('.formats button:last-child').click()");
     browser.shows(&["000000  6b 65 79 2d 32 38"]);
 }

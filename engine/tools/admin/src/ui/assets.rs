@@ -3,7 +3,7 @@
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the content type and the content of each file.
-const FILES: [(&str, &str, &str); 16] = [
+const FILES: [(&str, &str, &str); 18] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
@@ -14,7 +14,9 @@ const FILES: [(&str, &str, &str); 16] = [
     ("/dom.js", SCRIPT, include_str!("page/dom.js")),
     ("/format.js", SCRIPT, include_str!("page/format.js")),
     ("/groups.js", SCRIPT, include_str!("page/groups.js")),
+    ("/links.js", SCRIPT, include_str!("page/links.js")),
     ("/main.js", SCRIPT, include_str!("page/main.js")),
+    ("/paging.js", SCRIPT, include_str!("page/paging.js")),
     ("/quotas.js", SCRIPT, include_str!("page/quotas.js")),
     ("/records.js", SCRIPT, include_str!("page/records.js")),
     ("/session.js", SCRIPT, include_str!("page/session.js")),

@@ -35,6 +35,20 @@ impl<'a> Tokens<'a> {
         &text[..length]
     }
 
+    /// The remaining text, with each escape in a string replaced by its character.
+    pub(super) fn unescaped(mut self) -> String {
+        let mut text = String::with_capacity(self.0.len());
+        while !self.0.is_empty() {
+            text += &self.0[..self.0.len() - self.0.trim_ascii_start().len()];
+            let token = self.take();
+            match string(token) {
+                Some(inner) => text.extend(["\"", &inner, "\""]),
+                None => text += token,
+            }
+        }
+        text
+    }
+
     /// The first token of the next element or member, or `None` after the closing bracket.
     pub(super) fn take_item(&mut self) -> Option<&'a str> {
         match self.take() {

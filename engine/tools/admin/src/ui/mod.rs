@@ -5,6 +5,7 @@
 
 mod api;
 mod assets;
+mod cursor;
 mod decimal;
 mod filter;
 mod guard;
@@ -13,6 +14,7 @@ mod history;
 mod http;
 mod json_tokens;
 mod lag;
+mod merge;
 mod sampling;
 mod scan;
 mod selection;

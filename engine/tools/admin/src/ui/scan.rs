@@ -1,20 +1,19 @@
 //! Reads one page of a topic's records, within limits on time and memory.
 
+use super::merge::{Direction, Merge, Merged, Seen, Stop};
 use super::selection::Selection;
 use crate::records::decoding::{DecodedRecord, ReadAhead};
 use client::{ConsumedRecord, OffsetSpec, PartitionRecords, ReadOptions, Settings, TopicReader};
 use deserializer::{Deserializer, Registry, TopicDecoder};
 use runtime::clock::{self, Nanos};
 use runtime::{Slice, timer};
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-const SCAN_TIME: Duration = Duration::from_secs(5);
-const SCAN_BYTES: usize = 64 * 1024 * 1024;
-/// A search from the end covers this number of the newest records, divided among the partitions.
-const SEARCHED_FROM_END: usize = 50_000;
+/// The first round of fetches has this time, because without it the cursor would not advance.
+const FIRST_ROUND_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Start {
@@ -27,10 +26,16 @@ pub(super) enum Start {
 
 pub(super) struct Query {
     pub(super) topic: String,
+    pub(super) topic_id: Option<String>,
     pub(super) partitions: Vec<i32>,
     pub(super) start: Start,
     /// The next offset of each partition, as an earlier page returned it.
     pub(super) cursor: BTreeMap<i32, i64>,
+    /// The offset of each partition before which the page ends, as an earlier page returned it.
+    pub(super) before: BTreeMap<i32, i64>,
+    /// Whether the request had a cursor of an earlier topic with this name, which is ignored.
+    pub(super) is_recreated: bool,
+    pub(super) time: Duration,
     pub(super) selection: Arc<Selection>,
     /// Those of the key and of the value.
     pub(super) deserializers: [Deserializer; 2],
@@ -40,7 +45,7 @@ pub(super) struct Query {
 
 impl Query {
     /// Whether the query leaves out records by their content.
-    fn selects(&self) -> bool {
+    pub(super) fn selects(&self) -> bool {
         !self.selection.is_empty()
     }
 
@@ -63,42 +68,29 @@ impl Query {
         }
         decoded
     }
-
-    /// The number of offsets before the end of each partition that `Start::End` covers.
-    pub(super) fn newest_per_partition(&self) -> i64 {
-        let searched = if self.selects() { SEARCHED_FROM_END } else { 0 };
-        (searched / self.partitions.len().max(1)).max(self.limit) as i64
-    }
 }
 
-#[derive(Default)]
 pub(super) struct Page {
-    /// The records with their partitions: oldest first, and in offset order within a partition.
-    pub(super) records: Vec<(i32, ConsumedRecord)>,
+    pub(super) merged: Merged,
+    /// The offsets after the newest records that the page has passed.
     pub(super) cursor: BTreeMap<i32, i64>,
-    /// Why the scan stopped: `end`, `limit`, `time`, `bytes` or `error`.
-    pub(super) stopped: &'static str,
+    /// For a page from the end, the oldest offsets that it has passed.
+    pub(super) before: Option<BTreeMap<i32, i64>>,
+    pub(super) stopped: Stop,
     pub(super) error: Option<String>,
-    pub(super) scanned_records: usize,
-    /// The number of records that a search or filter saw only as raw bytes, and the first reason.
-    pub(super) undecoded: Option<(usize, String)>,
-    /// Whether a page from the end leaves out older records.
-    pub(super) has_skipped: bool,
-}
-
-/// The progress of the scan in one partition.
-struct Range {
-    next: i64,
-    end: i64,
-    matches: VecDeque<ConsumedRecord>,
+    /// Why a search or filter saw a record only as raw bytes.
+    pub(super) undecoded_reason: Option<String>,
+    /// The number of offsets at the ends of the partitions that an open transaction hides.
+    pub(super) unstable_offsets: i64,
 }
 
 struct Scan<'a> {
     query: &'a Query,
     decoder: TopicDecoder<'a>,
-    ranges: BTreeMap<i32, Range>,
-    scanned_bytes: usize,
-    page: Page,
+    reader: TopicReader,
+    merge: Merge,
+    error: Option<String>,
+    undecoded_reason: Option<String>,
 }
 
 pub(super) async fn read(
@@ -107,135 +99,139 @@ pub(super) async fn read(
     registry: Option<&Registry>,
     query: &Query,
 ) -> Result<Page, String> {
+    // Most of a large fetch would lie beyond the window of a short page, or of a wide topic.
+    let bytes_max = if query.selects() || query.limit > 1000 { 1024 * 1024 } else { 128 * 1024 };
+    let share = ReadOptions::default().max_bytes / query.partitions.len().max(1) as i32;
     let options = ReadOptions {
         max_wait: Duration::from_millis(100),
-        partition_max_bytes: if query.selects() { 1024 * 1024 } else { 128 * 1024 },
+        partition_max_bytes: share.clamp(64 * 1024, bytes_max),
         read_committed: query.read_committed,
         ..ReadOptions::default()
     };
     let mut reader = TopicReader::open(bootstrap, settings, &query.topic, options).await?;
+    let (ranges, unstable_offsets) = locate(query, &mut reader).await?;
+    let direction = if query.start == Start::End { Direction::Older } else { Direction::Newer };
+    let merge = Merge::new(direction, query.limit, query.selects(), &ranges);
     let decoder = query.decoder(registry);
-    let mut scan =
-        Scan { query, decoder, ranges: BTreeMap::new(), scanned_bytes: 0, page: Page::default() };
-    scan.locate(&mut reader).await?;
-    let deadline = clock::now() + SCAN_TIME;
-    scan.page.stopped = loop {
-        if reader.positions().is_empty() {
-            break "end";
-        } else if scan.scanned_bytes >= SCAN_BYTES {
-            break "bytes";
-        } else if clock::now() >= deadline {
-            break "time";
-        }
-        match timer::before(Some(deadline), reader.poll()).await {
-            Some(Ok(fetched)) => {
-                for one in fetched {
-                    scan.add(one, &mut reader, deadline).await;
-                }
-            }
-            Some(Err(why)) => {
-                scan.page.error = Some(why.into());
-                break "error";
-            }
-            None => break "time",
-        }
+    let mut scan = Scan { query, decoder, reader, merge, error: None, undecoded_reason: None };
+    let stopped = scan.run().await;
+    let Scan { merge, error, undecoded_reason, .. } = scan;
+    let merged = merge.finish();
+    // A partition that is unavailable keeps its positions.
+    let (mut cursor, mut before) = (query.cursor.clone(), query.before.clone());
+    for (partition, left) in &merged.left {
+        let next = if direction == Direction::Older { ranges[partition].end } else { left.start };
+        cursor.insert(*partition, next);
+        before.insert(*partition, left.end);
+    }
+    let before = (direction == Direction::Older).then_some(before);
+    Ok(Page { merged, cursor, before, stopped, error, undecoded_reason, unstable_offsets })
+}
+
+/// Fixes the range of each partition, so that the scan ends even while producers continue. Also
+/// returns the number of offsets beyond the last stable ones.
+async fn locate(
+    query: &Query,
+    reader: &mut TopicReader,
+) -> Result<(BTreeMap<i32, Range<i64>>, i64), String> {
+    let Query { partitions, start, .. } = query;
+    let earliest = reader.offsets(partitions, OffsetSpec::Earliest).await?;
+    // The high watermarks come first, so that new records do not pass for an open transaction.
+    let high = reader.high_watermarks(partitions).await?;
+    let ends = match query.read_committed {
+        true => reader.offsets(partitions, OffsetSpec::Latest).await?,
+        false => high.clone(),
     };
-    Ok(scan.finish())
+    let by_time = match start {
+        Start::Time(ms) => reader.offsets(partitions, OffsetSpec::Time(*ms)).await?,
+        _ => BTreeMap::new(),
+    };
+    let (mut ranges, mut unstable_offsets) = (BTreeMap::new(), 0);
+    for partition in partitions {
+        let end = ends[partition];
+        let wanted = query.cursor.get(partition).copied().unwrap_or(match start {
+            Start::End | Start::Beginning => 0,
+            Start::Offset(_) if query.is_recreated => 0,
+            Start::Offset(offset) => *offset,
+            Start::Time(_) => by_time[partition],
+        });
+        let until = query.before.get(partition).map_or(end, |before| end.min(*before));
+        ranges.insert(*partition, wanted.max(earliest[partition]).max(0)..until);
+        unstable_offsets += (high[partition] - end).max(0);
+    }
+    Ok((ranges, unstable_offsets))
 }
 
 impl Scan<'_> {
-    /// Fixes the range of each partition, so that the scan ends even while producers continue.
-    async fn locate(&mut self, reader: &mut TopicReader) -> Result<(), String> {
-        let Query { partitions, start, .. } = self.query;
-        let earliest = reader.offsets(partitions, OffsetSpec::Earliest).await?;
-        let ends = reader.offsets(partitions, OffsetSpec::Latest).await?;
-        let by_time = match start {
-            Start::Time(ms) => reader.offsets(partitions, OffsetSpec::Time(*ms)).await?,
-            _ => BTreeMap::new(),
-        };
-        let newest = self.query.newest_per_partition();
-        for (partition, end) in ends {
-            let resumed = self.query.cursor.get(&partition).copied();
-            let wanted = resumed.unwrap_or(match start {
-                Start::End | Start::Beginning => 0,
-                Start::Offset(offset) => *offset,
-                Start::Time(_) => by_time.get(&partition).copied().unwrap_or(end),
-            });
-            let mut next = wanted.max(earliest.get(&partition).copied().unwrap_or(0));
-            if *start == Start::End && next < end - newest {
-                (next, self.page.has_skipped) = (end - newest, true);
+    async fn run(&mut self) -> Stop {
+        let started = clock::now();
+        let mut deadline = started + FIRST_ROUND_TIME;
+        loop {
+            let interruption = self.fetch_windows(deadline).await.err();
+            deadline = started + self.query.time;
+            if let Some(stop) = self.merge.advance().or(interruption) {
+                return stop;
             }
-            if next < end {
-                reader.seek(partition, next);
+        }
+    }
+
+    async fn fetch_windows(&mut self, deadline: Nanos) -> Result<(), Stop> {
+        for (partition, offset) in self.merge.open_windows() {
+            self.reader.seek(partition, offset);
+        }
+        while !self.reader.positions().is_empty() {
+            if clock::now() >= deadline {
+                return Err(Stop::Time);
             }
-            self.ranges.insert(partition, Range { next, end, matches: VecDeque::new() });
+            let polled = timer::before(Some(deadline), self.reader.poll()).await;
+            for fetched in polled.ok_or(Stop::Time)?.map_err(|why| self.fail(why.into()))? {
+                self.add(fetched, deadline).await?;
+            }
         }
         Ok(())
     }
 
-    async fn add(&mut self, fetched: PartitionRecords, reader: &mut TopicReader, deadline: Nanos) {
-        let Some(range) = self.ranges.get_mut(&fetched.partition) else { return };
-        let (limit, keeps_newest) = (self.query.limit, self.query.start == Start::End);
-        range.next = fetched.next_offset.min(range.end);
+    fn fail(&mut self, why: String) -> Stop {
+        self.error = Some(why);
+        Stop::Error
+    }
+
+    async fn add(&mut self, fetched: PartitionRecords, deadline: Nanos) -> Result<(), Stop> {
+        let (partition, selection) = (fetched.partition, &self.query.selection);
+        if fetched.is_out_of_range {
+            return Err(self.fail(format!("partition {partition} was truncated during the scan")));
+        }
         let (mut ahead, mut slice) = (ReadAhead::default(), Slice::begin());
-        let mut records = fetched.records.into_iter();
-        while let Some(record) = records.next().filter(|record| record.offset < range.end) {
-            let is_late = self.query.selects() && clock::now() >= deadline;
-            if is_late || range.matches.len() == limit && !keeps_newest {
-                range.next = record.offset;
-                break;
-            }
-            self.page.scanned_records += 1;
-            self.scanned_bytes += record.memory_bytes();
+        let mut records = fetched.records;
+        records.retain(|record| self.merge.wants(partition, record.offset));
+        let mut records = records.into_iter();
+        while let Some(record) =
+            records.next().filter(|one| self.merge.wants(partition, one.offset))
+        {
+            let (offset, timestamp_ms) = (record.offset, record.timestamp_ms);
+            let mut seen =
+                Seen { offset, timestamp_ms, bytes: record.memory_bytes(), is_undecoded: false };
             if !self.query.selects() {
-                range.matches.push_back(record);
+                self.merge.add(partition, seen, Some(record));
                 continue;
+            } else if clock::now() >= deadline {
+                return Err(Stop::Time);
             }
             slice.yield_if_over().await;
             let rest = std::iter::once(&record).chain(records.as_slice());
             let decoded = self.query.guess_key(&record, ahead.next(&self.decoder, rest).await);
-            if let Some(why) = self.query.selection.failure(&decoded) {
-                self.page.undecoded.get_or_insert_with(|| (0, why.clone())).0 += 1;
-            }
-            match self.query.selection.apply(record, decoded).await {
-                Ok(matched) => range.matches.extend(matched),
-                Err(why) => self.page.undecoded.get_or_insert((0, why)).0 += 1,
-            }
+            let failure = selection.failure(&decoded).cloned();
+            let (matched, failure) = match selection.apply(record, decoded).await {
+                Ok(matched) => (matched, failure),
+                Err(why) => (None, Some(why)),
+            };
+            seen.is_undecoded = failure.is_some();
+            self.undecoded_reason = self.undecoded_reason.take().or(failure);
+            self.merge.add(partition, seen, matched);
         }
-        if fetched.is_out_of_range {
-            let partition = fetched.partition;
-            self.page.error = Some(format!("partition {partition} was truncated during the scan"));
+        if self.merge.reach(partition, fetched.next_offset) {
+            self.reader.unassign(partition);
         }
-        if range.next >= range.end || (range.matches.len() == limit && !keeps_newest) {
-            reader.unassign(fetched.partition);
-        }
-    }
-
-    /// Merges the partitions by timestamp. The cursor points at the first match that is left over.
-    fn finish(self) -> Page {
-        let Self { query, mut ranges, mut page, .. } = self;
-        let first = |partition: i32, range: &Range| {
-            Some(Reverse((range.matches.front()?.timestamp_ms, partition)))
-        };
-        let mut heads: BinaryHeap<_> =
-            ranges.iter().filter_map(|(partition, range)| first(*partition, range)).collect();
-        while query.start == Start::End || page.records.len() < query.limit {
-            let Some(Reverse((_, partition))) = heads.pop() else { break };
-            let range = ranges.get_mut(&partition).expect("every head has a range");
-            page.records.extend(range.matches.pop_front().map(|record| (partition, record)));
-            heads.extend(first(partition, range));
-        }
-        let older = page.records.len().saturating_sub(query.limit);
-        page.records.drain(..older);
-        page.has_skipped |= older > 0;
-        page.cursor = query.cursor.clone();
-        for (partition, range) in ranges {
-            let next = range.matches.front().map_or(range.next, |record| record.offset);
-            page.cursor.insert(partition, next);
-            if next < range.end && page.stopped == "end" {
-                page.stopped = "limit";
-            }
-        }
-        page
+        Ok(())
     }
 }

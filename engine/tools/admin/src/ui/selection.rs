@@ -1,6 +1,7 @@
 //! Decides whether a record matches a search and a filter, without stalling the console's thread.
 
 use super::filter::Filter;
+use super::json_tokens::Tokens;
 use crate::records::decoding::DecodedRecord;
 use client::ConsumedRecord;
 use runtime::blocking;
@@ -60,11 +61,17 @@ impl Selection {
 
     fn matches(&self, record: &ConsumedRecord, decoded: &DecodedRecord, deadline: Nanos) -> bool {
         let has_text = self.search.as_ref().is_none_or(|lower_case| {
-            fields(record, decoded)
-                .any(|field| String::from_utf8_lossy(field).to_lowercase().contains(lower_case))
+            fields(record, decoded).any(|field| contains(field, lower_case))
         });
         has_text && self.filter.matches(record, decoded, deadline)
     }
+}
+
+/// JSON can write any character as an escape, so it is searched in both forms.
+fn contains(field: &[u8], lower_case: &str) -> bool {
+    let is_in = |text: &str| text.to_lowercase().contains(lower_case);
+    is_in(&String::from_utf8_lossy(field))
+        || field.contains(&b'\\') && Tokens::of(field).is_some_and(|json| is_in(&json.unescaped()))
 }
 
 /// Everything that the page shows of a record's content.

@@ -61,6 +61,7 @@ pub(super) struct Directory {
 
 #[derive(Default)]
 pub(super) struct Topic {
+    pub(super) id: Option<String>,
     pub(super) is_internal: bool,
     pub(super) error: Option<String>,
     pub(super) partitions: BTreeMap<i32, Partition>,

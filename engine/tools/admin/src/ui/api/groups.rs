@@ -89,7 +89,12 @@ pub(super) fn describe(console: &Console, name: &str) -> Result<Value, Failure> 
             "assignment": member.assignment,
         })
     });
-    let partitions = group.partitions.iter().map(|(id, position)| {
+    // The most lag comes first. A partition with an unknown lag precedes those without any.
+    let mut partitions = Vec::from_iter(&group.partitions);
+    partitions.sort_by_key(|(_, one)| {
+        Reverse((one.lag.records.or(one.lag.uncommitted).unwrap_or(0), one.lag.is_unavailable()))
+    });
+    let partitions = partitions.into_iter().map(|(id, position)| {
         json!({
             "topic": id.0,
             "partition": id.1,

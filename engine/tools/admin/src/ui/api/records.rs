@@ -5,8 +5,10 @@ use super::preview::preview;
 use super::topics;
 use crate::records::decoding::{DecodedRecord, ReadAhead};
 use crate::records::json::encode;
+use crate::ui::cursor::Cursor;
 use crate::ui::filter::Filter;
 use crate::ui::http::{Failure, Request, Response, Status};
+use crate::ui::merge::Stop;
 use crate::ui::scan::{self, Page, Query, Start};
 use crate::ui::selection::Selection;
 use crate::ui::state::Console;
@@ -18,7 +20,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-const PARAMETERS: [&str; 12] = [
+const PARAMETERS: [&str; 13] = [
     "topic",
     "partition",
     "from",
@@ -28,24 +30,38 @@ const PARAMETERS: [&str; 12] = [
     "isolation",
     "limit",
     "cursor",
+    "before",
     "filter",
     "key_deserializer",
     "value_deserializer",
 ];
 const SCANS_AT_ONCE: usize = 4;
-const PAGE_RECORDS: usize = 50;
-const PAGE_RECORDS_MAX: usize = 500;
-const EXPORT_RECORDS: usize = 10_000;
-const EXPORT_RECORDS_MAX: usize = 100_000;
+const PAGE: Limits =
+    Limits { records: 50, records_max: 500, time: Duration::from_secs(5), parameters: &[] };
+const EXPORT: Limits = Limits {
+    records: 10_000,
+    records_max: 100_000,
+    time: Duration::from_secs(30),
+    parameters: &["allow_partial"],
+};
 /// The records of a page that remain after this time are shown as raw bytes.
 const DECODING_TIME: Duration = Duration::from_secs(5);
 
+/// What differs between the two routes.
+struct Limits {
+    records: usize,
+    records_max: usize,
+    time: Duration,
+    /// The parameters beyond `PARAMETERS`.
+    parameters: &'static [&'static str],
+}
+
 pub(super) async fn page(console: &Console, request: &Request) -> Result<Value, Failure> {
-    let (query, mut errors) = parse(console, request, PAGE_RECORDS, PAGE_RECORDS_MAX)?;
+    let (query, mut errors) = parse(console, request, &PAGE)?;
     let _slot = ScanSlot::take(console)?;
     let page = read(console, &query).await?;
     errors.extend(page.error);
-    let cursor: Vec<String> = page.cursor.iter().map(|(at, next)| format!("{at}:{next}")).collect();
+    let found = &page.merged.records;
     let (mut records, deadline) = (Vec::new(), clock::now() + DECODING_TIME);
     let decoder = query.decoder(console.registry.as_ref());
     let (mut ahead, mut slice) = (ReadAhead::default(), Slice::begin());
@@ -53,51 +69,82 @@ pub(super) async fn page(console: &Console, request: &Request) -> Result<Value, 
         let limit = DECODING_TIME.as_secs();
         Some(Err(format!("deserializing the page exceeds {limit} s; select fewer records")))
     };
-    for (index, (partition, record)) in page.records.iter().enumerate() {
+    for (index, (partition, record)) in found.iter().enumerate() {
         slice.yield_if_over().await;
-        let rest = page.records[index..].iter().map(|(_, record)| record);
+        let rest = found[index..].iter().map(|(_, record)| record);
         let decoded = match clock::now() < deadline {
             true => query.guess_key(record, ahead.next(&decoder, rest).await),
             false => DecodedRecord { value: late(), ..DecodedRecord::default() },
         };
         records.push(preview(console, &query, *partition, record, &decoded));
     }
-    let undecoded = page.undecoded.map(|(count, why)| json!({ "records": count, "reason": why }));
+    let undecoded = (page.merged.undecoded_records > 0).then(
+        || json!({ "records": page.merged.undecoded_records, "reason": page.undecoded_reason }),
+    );
+    let cursor = |offsets| Cursor { topic_id: query.topic_id.clone(), offsets }.to_string();
+    let remaining: i64 = page.merged.left.values().map(|left| (left.end - left.start).max(0)).sum();
     Ok(json!({
         "records": records,
         "undecoded": undecoded,
-        "cursor": cursor.join(","),
-        "stopped": page.stopped,
-        "skipped": page.has_skipped,
-        "scanned_records": page.scanned_records,
+        "topic_id": query.topic_id,
+        "is_recreated": query.is_recreated,
+        "cursor": cursor(page.cursor),
+        "before": page.before.map(cursor),
+        "stopped": outcome(page.stopped, errors.is_empty()).name(),
+        "skipped": query.start == Start::End && remaining > 0,
+        "scanned_records": page.merged.scanned_records,
+        "remaining_offsets": remaining,
+        "unstable_offsets": page.unstable_offsets,
         "errors": errors,
         "commands": [consume_command(console, request, &query)],
     }))
 }
 
+/// A result that leaves out a partition or a record never counts as complete.
+fn outcome(stopped: Stop, is_faultless: bool) -> Stop {
+    if is_faultless { stopped } else { Stop::Error }
+}
+
 pub(super) async fn export(console: &Console, request: &Request) -> Result<Response, Failure> {
-    let (query, errors) = parse(console, request, EXPORT_RECORDS, EXPORT_RECORDS_MAX)?;
+    let (query, mut errors) = parse(console, request, &EXPORT)?;
+    let allows_partial = request.parameter("allow_partial").unwrap_or("false").parse::<bool>();
+    let allows_partial = allows_partial
+        .map_err(|_| Failure::bad_request("The parameter allow_partial is true or false."))?;
     let _slot = ScanSlot::take(console)?;
-    let page = read(console, &query).await?;
-    let stopped = match page.stopped {
-        _ if !errors.is_empty() || page.error.is_some() || page.undecoded.is_some() => "error",
-        "end" if page.has_skipped => "limit",
-        stopped => stopped,
-    };
+    let Page { merged, stopped, error, undecoded_reason, .. } = read(console, &query).await?;
+    errors
+        .extend(error.into_iter().chain(undecoded_reason.filter(|_| merged.undecoded_records > 0)));
+    let stopped = outcome(stopped, errors.is_empty());
+    let has_requested_limit = stopped == Stop::Limit && request.parameter("limit").is_some();
+    if stopped != Stop::End && !has_requested_limit && !allows_partial {
+        return Err(incomplete(&query, stopped, &errors));
+    }
     let mut response = Response::new(Status::Ok, "application/x-ndjson", String::new());
     response.headers = vec![
         ("Content-Disposition", "attachment; filename=records.jsonl".to_owned()),
-        ("Weir-Records", page.records.len().to_string()),
-        ("Weir-Stopped", stopped.to_owned()),
+        ("Weir-Records", merged.records.len().to_string()),
+        ("Weir-Stopped", stopped.name().to_owned()),
     ];
     let mut slice = Slice::begin();
     // An export has the raw bytes, whose size the scan has bounded.
-    for (partition, record) in page.records {
+    for (partition, record) in merged.records {
         slice.yield_if_over().await;
         let line = encode(&query.topic, partition, &record, &DecodedRecord::default());
         let _ = writeln!(response.body, "{line}");
     }
     Ok(response)
+}
+
+fn incomplete(query: &Query, stopped: Stop, errors: &[String]) -> Failure {
+    let (status, why) = match stopped {
+        Stop::Limit => (Status::BadRequest, format!("it has more than {} records", query.limit)),
+        Stop::Time => (Status::BadRequest, format!("it takes more than {:?}", query.time)),
+        Stop::Bytes => (Status::BadRequest, "it exceeds the size limit".to_owned()),
+        Stop::End | Stop::Error => (Status::BadGateway, errors.join("; ")),
+    };
+    let why = why.trim_end_matches('.');
+    let remedy = "Use weir consume, or add allow_partial=true to accept a part.";
+    Failure::new(status, format!("The export would be incomplete: {why}. {remedy}"))
 }
 
 /// Counts a request that reads records. This also bounds the number of deserializer processes.
@@ -130,10 +177,9 @@ async fn read(console: &Console, query: &Query) -> Result<Page, Failure> {
 fn parse(
     console: &Console,
     request: &Request,
-    default_limit: usize,
-    limit_max: usize,
+    limits: &Limits,
 ) -> Result<(Query, Vec<String>), Failure> {
-    request.allow_only(&PARAMETERS)?;
+    request.allow_only(&[&PARAMETERS, limits.parameters].concat())?;
     let has = |name| request.parameter(name).is_some();
     let start = match (request.parameter("from"), has("offset"), has("time")) {
         (None | Some("end"), false, false) => Start::End,
@@ -154,17 +200,19 @@ fn parse(
             ));
         }
     };
-    let limit = if has("limit") { request.number("limit")? } else { default_limit };
-    if !(1..=limit_max).contains(&limit) {
-        return Err(Failure::bad_request(format!("The limit must be from 1 to {limit_max}.")));
+    let limit = if has("limit") { request.number("limit")? } else { limits.records };
+    if !(1..=limits.records_max).contains(&limit) {
+        let why = format!("The limit must be from 1 to {}.", limits.records_max);
+        return Err(Failure::bad_request(why));
     }
-    let cursor = cursor(request.parameter("cursor").unwrap_or_default()).ok_or_else(|| {
-        Failure::bad_request("The cursor must be that of an earlier response, such as 0:12,1:7.")
-    })?;
     let only = has("partition").then(|| request.number("partition")).transpose()?;
     let topic = request.required("topic")?.to_owned();
     let (partitions, errors) = readable_partitions(console, &topic, only)?;
-    let search = request.parameter("search").filter(|text| !text.is_empty()).map(str::to_lowercase);
+    let topic_id = topics::find(&console.latest(), &topic)?.id.clone();
+    let [cursor, before] = ["cursor", "before"].map(|name| offsets(request, name, &topic_id));
+    let (cursor, before) = (cursor?, before?);
+    let search = request.parameter("search").map(|text| text.trim().to_lowercase());
+    let search = search.filter(|text| !text.is_empty());
     let filter = Filter::parse(request.parameter("filter").unwrap_or_default())
         .map_err(Failure::bad_request)?;
     let deserializers =
@@ -174,7 +222,11 @@ fn parse(
             topic,
             partitions,
             start,
-            cursor,
+            topic_id,
+            is_recreated: cursor.is_none() || before.is_none(),
+            cursor: cursor.unwrap_or_default(),
+            before: before.unwrap_or_default(),
+            time: limits.time,
             selection: Arc::new(Selection { search, filter }),
             deserializers,
             limit,
@@ -191,12 +243,19 @@ fn deserializer(request: &Request, parameter: &str) -> Result<Deserializer, Fail
     })
 }
 
-fn cursor(text: &str) -> Option<BTreeMap<i32, i64>> {
-    let position = |pair: &str| {
-        let (partition, offset) = pair.split_once(':')?;
-        Some((partition.parse().ok()?, offset.parse().ok()?))
-    };
-    text.split(',').filter(|pair| !pair.is_empty()).map(position).collect()
+/// The offsets of the cursor in a parameter, or `None` if it is one of an earlier topic.
+fn offsets(
+    request: &Request,
+    parameter: &str,
+    topic_id: &Option<String>,
+) -> Result<Option<BTreeMap<i32, i64>>, Failure> {
+    let cursor =
+        Cursor::parse(request.parameter(parameter).unwrap_or_default()).ok_or_else(|| {
+            Failure::bad_request(format!(
+                "The parameter {parameter} must be that of an earlier response."
+            ))
+        })?;
+    Ok((cursor.topic_id.is_none() || cursor.topic_id == *topic_id).then_some(cursor.offsets))
 }
 
 /// One unavailable partition must not keep the others from being read.
@@ -226,16 +285,16 @@ fn readable_partitions(
 /// the page says so.
 fn consume_command(console: &Console, request: &Request, query: &Query) -> String {
     let mut flags = match query.start {
-        Start::End => format!("--offset -{}", query.newest_per_partition()),
-        Start::Beginning => "--from-beginning".to_owned(),
+        Start::End if !query.selects() => format!("--offset -{}", query.limit),
+        Start::End | Start::Beginning => "--from-beginning".to_owned(),
         Start::Offset(offset) => format!("--offset {offset}"),
         Start::Time(ms) => format!("--from-time {ms}"),
     };
     if let Ok(partition) = request.number::<i32>("partition") {
         let _ = write!(flags, " --partition {partition}");
     }
-    if query.read_committed {
-        flags += " --read-committed";
+    if !query.read_committed {
+        flags += " --read-uncommitted";
     }
     for (part, one) in ["key", "value"].into_iter().zip(query.deserializers) {
         if one != Deserializer::Auto {

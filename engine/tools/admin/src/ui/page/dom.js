@@ -64,6 +64,8 @@ function updateElement(current, next) {
   for (const { name, value } of next.attributes) {
     if (current.getAttribute(name) !== value) current.setAttribute(name, value);
   }
+  // Several boxes can stand for one choice, and a click detaches a box from its attribute.
+  if (current.type === "checkbox") current.checked = next.checked;
   for (const name of HANDLERS) current[name] = next[name];
   update(current, [...next.childNodes]);
 }

@@ -33,7 +33,7 @@ let current = null;
 
 /** One visit of an address. It holds the data and what the user has chosen, until the next visit. */
 class Page {
-  state = {};
+  state = { ...history.state };
   openedAt = Date.now();
   respondedAt = Date.now();
 
@@ -61,6 +61,12 @@ class Page {
     this.draw();
   }
 
+  /** Sets a choice of the user that returns with the Back button. */
+  remember(name, value) {
+    this.set(name, value);
+    history.replaceState({ ...history.state, [name]: value }, "");
+  }
+
   /** Whether the data of the last response can no longer be trusted. */
   isSilent() {
     return this.isServerDown || Date.now() - this.respondedAt > (MISSED_POLLS_MAX + 1) * (this.route.pollMs ?? POLL_MS);
@@ -83,13 +89,16 @@ class Page {
     }
   }
 
-  /** Loads what is not polled: once, and again after the cluster was unreachable. */
+  /** Loads what is not polled, once for each sample of the cluster. */
   async loadDetails() {
-    const wasReady = this.isReady;
-    this.isReady = Boolean(this.data?.commands) && this.data.status.state === "connected";
-    if (wasReady || !this.isReady) return;
-    this.route.start?.(this);
-    if (this.route.settings) this.settings = await get(address("/api/settings", this.route.settings(this.query)));
+    const status = this.data?.commands && this.data.status;
+    if (status?.state !== "connected") this.settings = { error: "Unknown" };
+    else if (!this.isLoadingDetails && this.detailsOf !== status.sampled_at_ms) {
+      [this.isLoadingDetails, this.detailsOf] = [true, status.sampled_at_ms];
+      await this.route.start?.(this);
+      if (this.route.settings) this.settings = await get(address("/api/settings", this.route.settings(this.query)));
+      this.isLoadingDetails = false;
+    }
     this.draw();
   }
 

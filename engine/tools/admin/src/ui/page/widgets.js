@@ -35,13 +35,13 @@ export const meter = (share, tone) =>
 
 export const checkbox = (page, name, label) =>
   h("label", { class: "check" },
-    h("input", { type: "checkbox", checked: Boolean(page.state[name]), onchange: (event) => page.set(name, event.target.checked) }),
+    h("input", { type: "checkbox", checked: Boolean(page.state[name]), onchange: (event) => page.remember(name, event.target.checked) }),
     label);
 
 export const filterBox = (page, label) =>
-  h("input", { type: "search", placeholder: label, "aria-label": label, oninput: (event) => page.set("filter", event.target.value) });
+  h("input", { type: "search", placeholder: label, "aria-label": label, value: page.state.filter, oninput: (event) => page.remember("filter", event.target.value) });
 
-export const matchesFilter = (page, name) => name.toLowerCase().includes((page.state.filter ?? "").toLowerCase());
+export const matchesFilter = (page, name) => name.toLowerCase().includes((page.state.filter ?? "").trim().toLowerCase());
 
 function sorted(rows, key, descending) {
   const compare = (a, b) => (typeof a === "string" ? a.localeCompare(b, "en", { numeric: true }) : (a ?? -1) - (b ?? -1));
@@ -50,7 +50,7 @@ function sorted(rows, key, descending) {
 
 /**
  * A table whose order and length the page remembers under `id`. A column is [title, classes, cell,
- * sort key]. The class `wide` hides a column on a narrow screen.
+ * sort key]. The class `wide` hides a column on a narrow screen, until the user shows all columns.
  */
 export function table(page, id, rows, emptyText, columns) {
   if (!rows) return h("p", { class: "empty" }, "Unknown");
@@ -59,13 +59,14 @@ export function table(page, id, rows, emptyText, columns) {
   const head = columns.map(([title, classes, , key], index) => {
     const next = { by: index, shown, descending: by === index ? !descending : classes.includes("number") };
     return h("th", { class: classes, "aria-sort": by === index && (descending ? "descending" : "ascending") },
-      key ? h("button", { onclick: () => page.set(id, next) }, title) : title);
+      key ? h("button", { onclick: () => page.remember(id, next) }, title) : title);
   });
   const body = (by == null ? rows : sorted(rows, columns[by][3], descending)).slice(0, shown)
     .map((row) => h("tr", {}, columns.map(([, classes, cell]) => h("td", { class: classes }, cell(row)))));
-  const showMore = () => page.set(id, { by, descending, shown: shown * 2 });
+  const showMore = () => page.remember(id, { by, descending, shown: shown * 2 });
   return [
-    h("div", { class: "scroll" }, h("table", { id }, h("thead", {}, h("tr", {}, head)), h("tbody", {}, body))),
+    h("div", { class: page.state.allColumns ? "scroll all" : "scroll" }, h("table", { id }, h("thead", {}, h("tr", {}, head)), h("tbody", {}, body))),
+    columns.some(([, classes]) => classes.includes("wide")) && h("div", { class: "more narrow" }, checkbox(page, "allColumns", "Show all columns")),
     rows.length > shown &&
       h("div", { class: "more" }, h("button", { onclick: showMore }, `Show more (${count(shown)} of ${count(rows.length)})`)),
   ];

@@ -10,7 +10,7 @@ use crate::cluster::probe::{self, Probes};
 use crate::link::Link;
 use crate::ui::snapshot::{Broker, Controller, Directory, Partition, Snapshot, Topic};
 use client::{Cluster, Settings};
-use model::ErrorCode;
+use model::{ErrorCode, TopicId};
 use runtime::clock;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -114,6 +114,7 @@ fn topic_of(topic: MetadataTopic) -> (String, Topic) {
     };
     let error = ErrorCode::from_code(topic.error_code);
     let described = Topic {
+        id: (topic.topic_id != TopicId::ZERO).then(|| topic.topic_id.to_string()),
         is_internal: topic.is_internal,
         error: (error != ErrorCode::None).then(|| format!("{}: {}", error.name(), error.meaning())),
         partitions: topic.partitions.into_iter().map(partition).collect(),
