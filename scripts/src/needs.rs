@@ -134,7 +134,7 @@ fn of_suite(suite: &str) -> Vec<Tool> {
         }
         "tiered" => vec![clients, tool(mixed_cluster::tiered_classes)],
         "java-groups" => vec![newest_kafka()],
-        "secure" => vec![tool(kafka::libs)],
+        "console" | "secure" => vec![tool(kafka::libs)],
         "java-tools" => vec![newest_kafka()],
         "streams-smoke" => vec![tool(|| java_suites::classes(kafka::NEWEST))],
         "log-compaction-tester" => vec![tool(|| java_suites::classes(kafka::VERSION))],

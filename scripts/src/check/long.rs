@@ -46,7 +46,7 @@ pub(crate) enum Part {
     Criterion,
     /// Apache Kafka as a peer, its Java clients and its tools
     Java,
-    /// Test suites that the authors of Kafka clients wrote
+    /// Test suites that the authors of Kafka clients wrote, and the web console in Chromium
     Suites,
     /// Licences and security advisories of dependencies
     Audit,
@@ -163,6 +163,7 @@ impl Part {
                 Xtask(&["compat", "streams-smoke"], JAVA),
                 Xtask(&["compat", "log-compaction-tester"], JAVA),
                 Xtask(&["compat", "connect"], JAVA),
+                Xtask(&["compat", "console"], &["java", "mvn", "chromium", "openssl"]),
             ],
             Self::Audit => vec![Xtask(&["audit"], &[])],
             Self::Fuzz => vec![Step::Fuzz, Xtask(&["fuzz"], &["c++", "openssl"])],

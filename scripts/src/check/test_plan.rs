@@ -100,7 +100,11 @@ impl Tier {
             Some("cargo xtask check --long --parts simulations") => Ok(Self::Simulations),
             Some("cargo xtask check --long --parts models") => Ok(Self::Models),
             Some("cargo xtask check --long --parts backends") => Ok(Self::PowerCut),
-            Some("cargo xtask differential" | "docs/operations/object-store.md") => Ok(Self::Other),
+            Some(
+                "cargo xtask differential"
+                | "cargo xtask compat console"
+                | "docs/operations/object-store.md",
+            ) => Ok(Self::Other),
             _ => Err(format!(
                 "no check runs it, because it is ignored with {text:?}; write \
                  #[ignore = \"REASON: cargo xtask check\"], or see docs/internals/checks.md"

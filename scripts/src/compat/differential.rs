@@ -100,7 +100,8 @@ fn on_three_nodes(libs: &Path) -> Done {
     run_test("differential::cluster::", &[cluster])
 }
 
-fn run_test(filter: &str, variables: &[String]) -> Done {
+/// Runs the ignored process tests whose names contain `filter`, with these environment variables.
+pub(crate) fn run_test(filter: &str, variables: &[String]) -> Done {
     // Select the same packages as `cargo xtask check`, so that cargo reuses that build.
     let cargo = "cargo test --quiet --test process --";
     let variables = variables.iter().map(String::as_str);

@@ -3,6 +3,7 @@
 pub(crate) mod alerts;
 pub(crate) mod clients;
 pub(crate) mod connect;
+pub(crate) mod console;
 pub(crate) mod differential;
 pub(crate) mod exactly_once;
 pub(crate) mod fidelity;

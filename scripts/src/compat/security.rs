@@ -60,17 +60,23 @@ pub(crate) fn run_on_weir_if_possible(skipped: &mut Vec<String>) -> Done {
 pub(crate) fn run() -> Done {
     let home = prepared()?;
     on_weir(&home)?;
+    with_kafka(&home, |at| clients(&home, at, true))
+}
+
+/// Runs `body` on Apache Kafka with the secured listeners.
+pub(crate) fn with_kafka(home: &Path, body: impl FnOnce(&Listeners) -> Done) -> Done {
     println!("    Apache Kafka with TLS, SASL and ACLs");
     let libs = kafka::libs()?;
     let at = Listeners::free()?;
-    let settings = at.put_in(&home, &format!("{SERVER}{OF_KAFKA}"));
+    let settings = at.put_in(home, &format!("{SERVER}{OF_KAFKA}"));
     let scram = ["SCRAM-SHA-256", "SCRAM-SHA-512"];
     let scram = scram.map(|mechanism| format!("{mechanism}=[name=alice,password=a-secret]"));
     let format = ["--add-scram", &scram[0], "--add-scram", &scram[1]];
-    kafka::with_broker_of(&libs, &settings, &format, |_, _, _| clients(&home, &at, true))
+    kafka::with_broker_of(&libs, &settings, &format, |_, _, _| body(&at))
 }
 
-fn prepared() -> Result<PathBuf, String> {
+/// Builds the programs, and returns an empty directory with the certificates.
+pub(crate) fn prepared() -> Result<PathBuf, String> {
     steps::build_programs(&["loadgen", "weir"])?;
     let home = top().join("target/compat/secure");
     let _ = std::fs::remove_dir_all(&home);
@@ -80,9 +86,9 @@ fn prepared() -> Result<PathBuf, String> {
 }
 
 /// The addresses of a broker's secured listeners.
-struct Listeners {
+pub(crate) struct Listeners {
     tls: String,
-    sasl: String,
+    pub(crate) sasl: String,
     open: String,
 }
 
@@ -102,6 +108,11 @@ impl Listeners {
 }
 
 fn on_weir(home: &Path) -> Done {
+    with_weir(home, |at| clients(home, at, false))
+}
+
+/// Runs `body` on Weir with the secured listeners.
+pub(crate) fn with_weir(home: &Path, body: impl FnOnce(&Listeners) -> Done) -> Done {
     println!("    Weir with TLS, SASL and ACLs");
     let describe = |error: std::io::Error| error.to_string();
     let at = Listeners::free()?;
@@ -122,7 +133,7 @@ fn on_weir(home: &Path) -> Done {
     if !set.status.success() {
         return Err(format!("weir user set failed: {}", String::from_utf8_lossy(&set.stderr)));
     }
-    clients(home, &at, false)
+    body(&at)
 }
 
 const ALICE: &str = "username=\"alice\" password=\"a-secret\"";
@@ -134,6 +145,11 @@ fn login(mechanism: &str, module: &str, options: &str) -> String {
 fn over_tls(home: &Path, login: &str) -> String {
     let trust = home.join("ca.pem");
     format!("security.protocol=SASL_SSL\nssl.truststore.location={}\n{login}", trust.display())
+}
+
+/// The client properties of a super user on the SASL listener.
+pub(crate) fn scram_over_tls(home: &Path) -> String {
+    over_tls(home, &login("SCRAM-SHA-512", "scram.ScramLoginModule", ALICE))
 }
 
 fn clients(home: &Path, at: &Listeners, takes_tokens: bool) -> Done {
@@ -151,12 +167,7 @@ fn clients(home: &Path, at: &Listeners, takes_tokens: bool) -> Done {
             over_tls(login("SCRAM-SHA-256", "scram.ScramLoginModule", ALICE)),
             RECONNECTING,
         ),
-        (
-            "scram-512",
-            sasl,
-            over_tls(login("SCRAM-SHA-512", "scram.ScramLoginModule", ALICE)),
-            PLAIN_LOAD,
-        ),
+        ("scram-512", sasl, scram_over_tls(home), PLAIN_LOAD),
         (
             "token",
             sasl,

@@ -47,7 +47,7 @@ const REVOKES_ALL: &str = "expects that all partitions are revoked when one topi
 const SKIPS_ITSELF: &str = "skips itself with this protocol";
 
 /// The names of all suites.
-pub(crate) const SUITES: [&str; 21] = [
+pub(crate) const SUITES: [&str; 22] = [
     "librdkafka",
     LIBRDKAFKA_CONSUMER,
     "kafka-python",
@@ -63,6 +63,7 @@ pub(crate) const SUITES: [&str; 21] = [
     "oauth",
     "admission",
     "serializers",
+    "console",
     "replicas",
     "shadow",
     "mixed",
@@ -217,6 +218,9 @@ pub(crate) fn run(suite: &str, only: &str) -> Done {
     }
     if suite == "serializers" {
         return crate::compat::serializers::run();
+    }
+    if suite == "console" {
+        return crate::compat::console::run();
     }
     if suite == "replicas" {
         return crate::compat::replicas::run(only);

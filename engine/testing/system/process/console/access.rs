@@ -66,7 +66,7 @@ fn printed_address_holds_no_token_and_signs_in_once_for_one_run() {
 }
 
 #[test]
-#[ignore = "needs chromium: cargo xtask check"]
+#[ignore = "needs chromium: cargo xtask compat console"]
 fn browser_with_a_used_address_signs_in_with_the_token_and_reaches_the_linked_view() {
     let (mut browser, broker) = (Browser::start(), broker_with_data());
     let console = Console::start(&broker.address);

@@ -76,7 +76,7 @@ impl Browser {
     /// Signs in with the address that the console has printed, and opens a view.
     pub(super) fn open(&mut self, console: &Console, view: &str) {
         self.navigate(&console.url);
-        self.shows(&[" · read-only", "Quotas"]);
+        self.shows(&[" · read-only"]);
         self.navigate(&format!("http://{}/#/{view}", console.address));
     }
 

@@ -37,7 +37,7 @@ fn console_api_reports_no_state_of_a_stopped_broker() {
 }
 
 #[test]
-#[ignore = "needs chromium: cargo xtask check"]
+#[ignore = "needs chromium: cargo xtask compat console"]
 fn page_shows_nothing_green_while_the_console_is_suspended_or_the_broker_is_stopped() {
     let (mut browser, mut broker) = (Browser::start(), broker_with_data());
     let mut console = Console::start(&broker.address);
@@ -68,7 +68,7 @@ fn page_shows_nothing_green_while_the_console_is_suspended_or_the_broker_is_stop
 }
 
 #[test]
-#[ignore = "needs chromium: cargo xtask check"]
+#[ignore = "needs chromium: cargo xtask compat console"]
 fn topic_with_an_offline_partition_has_at_least_the_records_of_the_others() {
     let (mut browser, mut cluster) = (Browser::start(), three_nodes(&[]));
     let at = cluster.nodes[0].address.clone();

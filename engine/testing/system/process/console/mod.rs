@@ -8,6 +8,8 @@ mod decoding;
 mod decoding_limits;
 mod evidence;
 pub(crate) mod fixture;
+mod journeys;
 mod page;
 mod quotas;
+mod records;
 mod registry_stub;

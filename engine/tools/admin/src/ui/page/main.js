@@ -131,7 +131,7 @@ class Page {
     const banner = this.banner(status);
     const tone = banner ? "critical" : status?.state === "connected" ? "ok" : "neutral";
     update(element("banner"), [banner]);
-    update(element("status"), [h("span", {}, h("i", { class: `dot ${tone}` }), status?.bootstrap_server, " · read-only")]);
+    update(element("status"), [status && h("span", {}, h("i", { class: `dot ${tone}` }), status.bootstrap_server, " · read-only")]);
     if (this.data) update(element("view"), this.content(this.data));
   }
 }
