@@ -53,10 +53,14 @@ impl Site {
         bytes(&self.address, &format!("{command} {}", self.flag), input.as_ref());
     }
 
+    /// Repeats a command, because Kafka deletes topics and loads coordinators in the background.
+    fn weir_eventually(&self, command: &str) {
+        let line = format!("{command} {}", self.flag);
+        eventually(command, || Running::start(&self.address, &line).finish(b"").status.success());
+    }
+
     fn create(&self, topic: &str, partitions: usize) {
-        // Kafka completes the deletion of an earlier topic after its response.
-        let command = format!("topic create {topic} -p {partitions} {}", self.flag);
-        eventually(topic, || Running::start(&self.address, &command).finish(b"").status.success());
+        self.weir_eventually(&format!("topic create {topic} -p {partitions}"));
         let is_ready = |body: &Value| body["partition_count"] == partitions && body["records"] == 0;
         self.console.until(&format!("/api/topic?name={topic}"), is_ready);
     }
@@ -184,7 +188,7 @@ fn records_are_deserialized_and_the_live_tail_outlasts_its_topic() {
 fn topics_and_groups_show_new_settings_the_most_lag_and_all_columns() {
     let mut site = Site::start();
     site.fill("wide", 120, 120, "read");
-    site.weir("group reset-offsets readers --topic wide --to-latest --execute", "");
+    site.weir_eventually("group reset-offsets readers --topic wide --to-latest --execute");
     site.weir("produce wide -p 110", "a\n");
     site.weir("produce wide -p 115", "a\nb\n");
     site.visit("group?name=readers", &["Lag\n3\n"]);

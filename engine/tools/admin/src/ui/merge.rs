@@ -17,7 +17,8 @@ const ROUND_BYTES: usize = 16 * 1024 * 1024;
 /// More windows would be smaller than a fetch, most of which would then be wasted.
 const ROUND_WINDOWS: usize = 32;
 /// The offsets in the first window, which is small because the size of the records is unknown.
-const FIRST_WINDOW: usize = 4;
+const FIRST_WINDOW_MIN: usize = 4;
+const FIRST_WINDOW_MAX: usize = 32;
 const WINDOW_GROWTH: usize = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +117,7 @@ impl Progress {
         let Window { span, seen, .. } = &self.window;
         let seen_bytes: usize = seen.iter().map(|one| one.bytes).sum();
         match (span, seen.len()) {
-            (0, _) => FIRST_WINDOW.min(records),
+            (0, _) => records.min(FIRST_WINDOW_MAX),
             (_, 0) => span.saturating_mul(WINDOW_GROWTH),
             (_, count) => {
                 let wanted = records.min(bytes / (seen_bytes / count).max(1)).max(1);
@@ -190,6 +191,7 @@ impl Merge {
     /// Starts a round. Returns the partitions to fetch, each with its first offset.
     pub(super) fn open_windows(&mut self) -> Vec<(i32, i64)> {
         let (direction, missing) = (self.direction, self.limit - self.page.records.len());
+        let unfinished = self.partitions.values().filter(|one| !one.left.is_empty()).count();
         let mut drained: Vec<_> = (self.partitions.iter_mut())
             .filter(|(_, one)| !one.left.is_empty() && one.window.matches.is_empty())
             .collect();
@@ -197,10 +199,15 @@ impl Merge {
         let unranked = drained.iter().filter(|(_, one)| one.frontier_ms.is_none()).count();
         drained.truncate(unranked.max(ROUND_WINDOWS));
         let windows = drained.len().max(1);
-        let share = (2 * missing / windows).max(FIRST_WINDOW).min(missing);
-        let records = if self.selects { usize::MAX } else { share };
+        let share = (2 * missing / unfinished.max(1)).max(FIRST_WINDOW_MIN);
         let open = |(index, one): (&i32, &mut Progress)| {
             self.page.count(one);
+            let records = match (self.selects, one.window.span) {
+                (true, 0) => FIRST_WINDOW_MIN,
+                (true, _) => usize::MAX,
+                // A partition that has used up its share probably has more of the page.
+                (false, _) => share.max(2 * one.window.seen.len()).min(missing),
+            };
             let Range { start, end } = one.left;
             let span = one.next_span(records, ROUND_BYTES / windows).min((end - start) as usize);
             let offsets = match direction {
