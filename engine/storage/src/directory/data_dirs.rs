@@ -17,6 +17,7 @@ use crate::directory::upgrade::Upgrade;
 use crate::journal::known::KnownJournals;
 use crate::journal::replay::{PartitionNotes, Replay, replay_within};
 use crate::log::left_tails::LeftTails;
+use crate::log::side_files::START_FILE;
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::{BrokerId, DirectoryId, TopicId, TopicPartition};
 use runtime::{fs, timer};
@@ -265,9 +266,22 @@ pub async fn examine(paths: &[PathBuf], node_id: BrokerId) -> Result<Examined, S
 /// and changes no file, so the result is reliable only while no broker uses the directory.
 ///
 /// # Errors
-/// The reason for which a start would take all partitions of the directory offline.
+/// The reason for which a start would take partitions of the directory offline.
 pub async fn examine_journals(path: &Path, known: &KnownJournals) -> Result<(), StorageError> {
-    replay_within(path, known, 0).await?.lost.map_or(Ok(()), Err)
+    let replay = replay_within(path, known, 0).await?;
+    replay.lost.map_or(Ok(()), Err)?;
+    for (id, notes) in &replay.partitions {
+        let path = path.join("partitions").join(id.to_string());
+        let is_replayed = notes.is_deferred || !notes.appends.is_empty();
+        let needs_segment = !is_replayed && notes.durable() > notes.log_start.unwrap_or_default();
+        let is_of_log = |name: &String| name.ends_with(".log") || name == START_FILE;
+        // `examine` reports a partition without a directory.
+        if needs_segment && fs::list(&path).is_ok_and(|names| !names.iter().any(is_of_log)) {
+            let what = "every segment of a partition with acknowledged records is missing";
+            return Err(StorageError::Corrupt { path, position: 0, what });
+        }
+    }
+    Ok(())
 }
 
 /// Determines which segments an older release wrote, before recovery or an append changes them.

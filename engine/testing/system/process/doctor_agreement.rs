@@ -225,6 +225,7 @@ const FAULTS: &[Fault] = &[
     ("a directory in place of a catalog", |s| s.used().backed_up().shell("for f in \"$1\"/catalog.*; do rm \"$f\"; mkdir -m 777 \"$f\"; done"), OWNER, Exits, Act("from a backup", Site::restore)),
     ("a directory in place of a segment", |s| s.used().backed_up().shell("for f in \"$1\"/partitions/*/*.log; do rm \"$f\"; mkdir -m 777 \"$f\"; done"), OWNER, Warns, Act("from a backup", Site::restore)),
     ("lost partitions", |s| s.used().backed_up().shell("rm -r \"$1\"/partitions"), CONTENTS, Warns, Act("from a backup", Site::restore)),
+    ("lost segments", |s| s.set(JOURNAL).used().backed_up().shell("rm \"$1\"/partitions/*/*.log"), CONTENTS, Runs, Act("weir repair", Site::restore)),
     ("a copy as a second directory", |s| s.used().backed_up().set("log.dirs={data},{top}/backup"), CONTENTS, Warns, Set("all but one", "log.dirs={data}")),
     ("a lost journal", |s| s.set(JOURNAL).used().shell("rm -r \"$1\"/journal"), CONTENTS, Warns, Act("weir repair", Site::repair)),
     ("a journal that ends inside a block", |s| s.set(JOURNAL).used().shell("truncate -s 50000 \"$1\"/journal/*"), CONTENTS, Warns, Act("weir repair", Site::repair)),
