@@ -92,4 +92,12 @@ fn export_has_committed_records_and_fails_unless_it_is_complete_or_may_be_partia
     assert_eq!(export(""), (400, 1));
     assert_eq!(export("&allow_partial=true"), (200, 10_000));
     assert_eq!(export("&limit=20000"), (200, 10_001));
+    text(&broker.address, "topic delete-records t -p 0 -o 5", "");
+    text(&broker.address, "produce t", "hidden\n");
+    for (query, cause) in [("offset=2", "2 to 4 of partition 0"), ("from=start", "hides committed")]
+    {
+        let (status, _, body) = console.get(&format!("/api/export?topic=t&limit=20000&{query}"));
+        assert!(status == 502 && body.contains(cause), "{query}: {body:.300}");
+    }
+    assert_eq!(export("&limit=7"), (200, 7));
 }

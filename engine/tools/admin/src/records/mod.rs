@@ -9,7 +9,7 @@ mod display;
 mod flags;
 mod input;
 pub(crate) mod json;
-mod open_transactions;
+pub(crate) mod open_transactions;
 mod printer;
 mod produce;
 mod properties;

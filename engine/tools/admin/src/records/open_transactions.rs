@@ -1,4 +1,5 @@
-//! Decides when `weir consume` stops waiting for a transaction that blocks the end of a partition.
+//! Decides whether a transaction that blocks the end of a partition makes a dump incomplete, and
+//! when `weir consume` stops waiting for it.
 //!
 //! A `read_committed` fetch returns nothing from the first open transaction on. The output is
 //! complete without that transaction, unless committed records follow it.
@@ -11,12 +12,12 @@ use std::time::Duration;
 
 /// A commit returns before its markers are written, so a transaction counts as open only after this
 /// time.
-const MARKER_GRACE: Duration = Duration::from_secs(2);
+pub(crate) const MARKER_GRACE: Duration = Duration::from_secs(2);
 /// A longer pause between two fetches comes from blocked output, and does not count as waiting.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The partitions of one topic that have stopped at their last stable offset.
-pub(super) struct OpenTransactions {
+pub(crate) struct OpenTransactions {
     topic: String,
     brokers: String,
     settings: Settings,
@@ -33,7 +34,7 @@ struct Wait {
 }
 
 impl OpenTransactions {
-    pub(super) fn new(topic: &str, brokers: &str, settings: &Settings) -> Self {
+    pub(crate) fn new(topic: &str, brokers: &str, settings: &Settings) -> Self {
         let (topic, brokers, settings) = (topic.to_owned(), brokers.to_owned(), settings.clone());
         Self { topic, brokers, settings, uncommitted: None, waits: BTreeMap::new() }
     }
@@ -84,7 +85,7 @@ impl OpenTransactions {
             return Ok(());
         };
         let others = if left.len() > 1 {
-            format!(" and in {} more partitions", left.len() - 1)
+            format!(" and in other partitions ({} in all)", left.len())
         } else {
             String::new()
         };
@@ -96,7 +97,7 @@ impl OpenTransactions {
     }
 
     /// Whether these offsets have a committed record, or cannot all be read.
-    async fn may_hide_records(
+    pub(crate) async fn may_hide_records(
         &mut self,
         partition: i32,
         offsets: std::ops::Range<i64>,

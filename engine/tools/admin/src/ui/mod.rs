@@ -104,8 +104,7 @@ pub fn run(matches: &ArgMatches) -> ExitCode {
 
 fn serve(matches: &ArgMatches) -> Result<(), String> {
     let options = Options::from_arg_matches(matches).map_err(|error| error.to_string())?;
-    let (bootstrap, mut settings) = options.cluster.resolve()?;
-    settings.client_id = "weir-ui".to_owned();
+    let (bootstrap, mut settings, _) = options.cluster.resolve_for("weir-ui", &[])?;
     settings.request_timeout.get_or_insert(DEFAULT_TIMEOUT);
     let mut flags = connection_flags(matches, &bootstrap);
     // With `-b`, another command would not use the current profile by itself.

@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+const TRANSACTION_POLL: Duration = Duration::from_millis(100);
 /// The first round of fetches has this time, because without it the cursor would not advance.
 const FIRST_ROUND_TIME: Duration = Duration::from_secs(30);
 
@@ -41,6 +42,8 @@ pub(super) struct Query {
     pub(super) deserializers: [Deserializer; 2],
     pub(super) limit: usize,
     pub(super) read_committed: bool,
+    /// How long the scan waits for the transactions that are open when it starts.
+    pub(super) transaction_wait: Duration,
 }
 
 impl Query {
@@ -80,8 +83,16 @@ pub(super) struct Page {
     pub(super) error: Option<String>,
     /// Why a search or filter saw a record only as raw bytes.
     pub(super) undecoded_reason: Option<String>,
-    /// The number of offsets at the ends of the partitions that an open transaction hides.
-    pub(super) unstable_offsets: i64,
+    pub(super) gaps: Gaps,
+}
+
+/// The offsets of the query that a scan cannot return.
+#[derive(Default)]
+pub(super) struct Gaps {
+    /// The ends of the partitions that an open transaction hides.
+    pub(super) unstable: BTreeMap<i32, Range<i64>>,
+    /// The offsets from the query's own offset or cursor on that have been deleted.
+    pub(super) deleted: BTreeMap<i32, Range<i64>>,
 }
 
 struct Scan<'a> {
@@ -109,7 +120,7 @@ pub(super) async fn read(
         ..ReadOptions::default()
     };
     let mut reader = TopicReader::open(bootstrap, settings, &query.topic, options).await?;
-    let (ranges, unstable_offsets) = locate(query, &mut reader).await?;
+    let (ranges, gaps) = locate(query, &mut reader).await?;
     let direction = if query.start == Start::End { Direction::Older } else { Direction::Newer };
     let merge = Merge::new(direction, query.limit, query.selects(), &ranges);
     let decoder = query.decoder(registry);
@@ -125,28 +136,31 @@ pub(super) async fn read(
         before.insert(*partition, left.end);
     }
     let before = (direction == Direction::Older).then_some(before);
-    Ok(Page { merged, cursor, before, stopped, error, undecoded_reason, unstable_offsets })
+    Ok(Page { merged, cursor, before, stopped, error, undecoded_reason, gaps })
 }
 
-/// Fixes the range of each partition, so that the scan ends even while producers continue. Also
-/// returns the number of offsets beyond the last stable ones.
+/// Fixes the range of each partition, so that the scan ends even while producers continue.
 async fn locate(
     query: &Query,
     reader: &mut TopicReader,
-) -> Result<(BTreeMap<i32, Range<i64>>, i64), String> {
+) -> Result<(BTreeMap<i32, Range<i64>>, Gaps), String> {
     let Query { partitions, start, .. } = query;
     let earliest = reader.offsets(partitions, OffsetSpec::Earliest).await?;
     // The high watermarks come first, so that new records do not pass for an open transaction.
     let high = reader.high_watermarks(partitions).await?;
-    let ends = match query.read_committed {
-        true => reader.offsets(partitions, OffsetSpec::Latest).await?,
-        false => high.clone(),
-    };
+    let (mut ends, deadline) = (high.clone(), clock::now() + query.transaction_wait);
+    while query.read_committed {
+        ends = reader.offsets(partitions, OffsetSpec::Latest).await?;
+        if ends.iter().all(|(id, end)| *end >= high[id]) || clock::now() >= deadline {
+            break;
+        }
+        timer::sleep(TRANSACTION_POLL).await;
+    }
     let by_time = match start {
         Start::Time(ms) => reader.offsets(partitions, OffsetSpec::Time(*ms)).await?,
         _ => BTreeMap::new(),
     };
-    let (mut ranges, mut unstable_offsets) = (BTreeMap::new(), 0);
+    let (mut ranges, mut gaps) = (BTreeMap::new(), Gaps::default());
     for partition in partitions {
         let end = ends[partition];
         let wanted = query.cursor.get(partition).copied().unwrap_or(match start {
@@ -157,9 +171,12 @@ async fn locate(
         });
         let until = query.before.get(partition).map_or(end, |before| end.min(*before));
         ranges.insert(*partition, wanted.max(earliest[partition]).max(0)..until);
-        unstable_offsets += (high[partition] - end).max(0);
+        let is_exact = query.cursor.contains_key(partition) || matches!(start, Start::Offset(_));
+        let gap = |offsets: Range<i64>| (!offsets.is_empty()).then_some((*partition, offsets));
+        gaps.deleted.extend(gap(wanted.max(0)..earliest[partition]).filter(|_| is_exact));
+        gaps.unstable.extend(gap(end.max(wanted)..high[partition]));
     }
-    Ok((ranges, unstable_offsets))
+    Ok((ranges, gaps))
 }
 
 impl Scan<'_> {

@@ -5,11 +5,12 @@ use super::preview::preview;
 use super::topics;
 use crate::records::decoding::{DecodedRecord, ReadAhead};
 use crate::records::json::encode;
+use crate::records::open_transactions::{MARKER_GRACE, OpenTransactions};
 use crate::ui::cursor::Cursor;
 use crate::ui::filter::Filter;
 use crate::ui::http::{Failure, Request, Response, Status};
 use crate::ui::merge::Stop;
-use crate::ui::scan::{self, Page, Query, Start};
+use crate::ui::scan::{self, Gaps, Page, Query, Start};
 use crate::ui::selection::Selection;
 use crate::ui::state::Console;
 use deserializer::Deserializer;
@@ -17,6 +18,7 @@ use runtime::{Slice, clock};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,12 +38,18 @@ const PARAMETERS: [&str; 13] = [
     "value_deserializer",
 ];
 const SCANS_AT_ONCE: usize = 4;
-const PAGE: Limits =
-    Limits { records: 50, records_max: 500, time: Duration::from_secs(5), parameters: &[] };
+const PAGE: Limits = Limits {
+    records: 50,
+    records_max: 500,
+    time: Duration::from_secs(5),
+    transaction_wait: Duration::ZERO,
+    parameters: &[],
+};
 const EXPORT: Limits = Limits {
     records: 10_000,
     records_max: 100_000,
     time: Duration::from_secs(30),
+    transaction_wait: MARKER_GRACE,
     parameters: &["allow_partial"],
 };
 /// The records of a page that remain after this time are shown as raw bytes.
@@ -52,6 +60,7 @@ struct Limits {
     records: usize,
     records_max: usize,
     time: Duration,
+    transaction_wait: Duration,
     /// The parameters beyond `PARAMETERS`.
     parameters: &'static [&'static str],
 }
@@ -94,7 +103,7 @@ pub(super) async fn page(console: &Console, request: &Request) -> Result<Value, 
         "skipped": query.start == Start::End && remaining > 0,
         "scanned_records": page.merged.scanned_records,
         "remaining_offsets": remaining,
-        "unstable_offsets": page.unstable_offsets,
+        "unstable_offsets": page.gaps.unstable.values().map(|gap| gap.end - gap.start).sum::<i64>(),
         "errors": errors,
         "commands": [consume_command(console, request, &query)],
     }))
@@ -111,7 +120,9 @@ pub(super) async fn export(console: &Console, request: &Request) -> Result<Respo
     let allows_partial = allows_partial
         .map_err(|_| Failure::bad_request("The parameter allow_partial is true or false."))?;
     let _slot = ScanSlot::take(console)?;
-    let Page { merged, stopped, error, undecoded_reason, .. } = read(console, &query).await?;
+    let Page { merged, stopped, error, undecoded_reason, gaps, .. } = read(console, &query).await?;
+    errors
+        .extend(missed_records(console, &query, gaps, stopped).await.map_err(Failure::of_cluster)?);
     errors
         .extend(error.into_iter().chain(undecoded_reason.filter(|_| merged.undecoded_records > 0)));
     let stopped = outcome(stopped, errors.is_empty());
@@ -133,6 +144,33 @@ pub(super) async fn export(console: &Console, request: &Request) -> Result<Respo
         let _ = writeln!(response.body, "{line}");
     }
     Ok(response)
+}
+
+/// Names committed records that an export lacks because they were deleted, or follow an open
+/// transaction.
+async fn missed_records(
+    console: &Console,
+    query: &Query,
+    gaps: Gaps,
+    stopped: Stop,
+) -> Result<Option<String>, String> {
+    if let Some((partition, Range { start, end })) = gaps.deleted.first_key_value() {
+        return Ok(Some(format!(
+            "the offsets {start} to {} of partition {partition} were deleted",
+            end - 1
+        )));
+    }
+    let reaches_end =
+        query.before.is_empty() && (stopped == Stop::End || query.start == Start::End);
+    let mut open = OpenTransactions::new(&query.topic, &console.servers(), &console.settings);
+    for (partition, offsets) in gaps.unstable.into_iter().filter(|_| reaches_end) {
+        if open.may_hide_records(partition, offsets, i64::MAX).await? {
+            return Ok(Some(format!(
+                "an open transaction hides committed records of partition {partition}"
+            )));
+        }
+    }
+    Ok(None)
 }
 
 fn incomplete(query: &Query, stopped: Stop, errors: &[String]) -> Failure {
@@ -231,6 +269,7 @@ fn parse(
             deserializers,
             limit,
             read_committed,
+            transaction_wait: limits.transaction_wait,
         },
         errors,
     ))

@@ -41,6 +41,9 @@ export async function findLinked(page) {
   const [record] = result.records;
   if (record?.offset === offset) return { record, topic_id: result.topic_id };
   if (!record && result.stopped !== "end") return { error: "The broker did not return the record in time." };
-  const transaction = page.query.isolation === "read_uncommitted" ? "" : " belongs to an aborted or open transaction,";
+  if (!record && result.unstable_offsets > 0) {
+    return { error: "An open transaction hides this offset. Wait until it ends, or choose All records." };
+  }
+  const transaction = page.query.isolation === "read_uncommitted" ? "" : " belongs to an aborted transaction,";
   return { missing: `Partition ${partition} has no record at offset ${offset}. It was deleted or compacted,${transaction} or never existed.` };
 }
