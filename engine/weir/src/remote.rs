@@ -37,6 +37,7 @@ fn restore_command() -> Command {
             )
             .conflicts_with("force"),
             flag("force", "Fence the old cluster even if it is still running"),
+            flag("yes", "Restore from a damaged bucket; otherwise the command asks on a terminal, and fails without one").short('y'),
             flag(
                 "latest",
                 "Keep every uploaded record, although transactions may then be incomplete",
@@ -68,7 +69,7 @@ fn repair_command() -> Command {
         .about("Rebuild lost or outdated heads from their objects, or skip offsets whose objects are lost")
         .args([
             flag("execute", "Carry the steps out; without this flag they are only shown"),
-            flag("skip-lost", "Skip the offsets that no intact object has"),
+            flag("skip-lost", "Skip the offsets and the metadata that no intact object has"),
             flag("deep", "Download every object, to find corrupt records too"),
             topics("topic", "Repair only this topic; may be repeated"),
             store_id,
@@ -124,8 +125,9 @@ pub(crate) fn run(args: &ArgMatches) -> ExitCode {
             _ => Box::pin(restore(&config, args)).await,
         }
     });
-    let code = result.and_then(|result| result.map_err(print_error).ok());
-    code.map_or(ExitCode::FAILURE, ExitCode::from)
+    result.map_or(ExitCode::FAILURE, |code| {
+        code.map_or_else(|why| admin::failed(&why), ExitCode::from)
+    })
 }
 
 fn source_cluster(args: &ArgMatches) -> Option<String> {
@@ -183,6 +185,10 @@ async fn restore(config: &Config, args: &ArgMatches) -> Result<u8, String> {
         undeleted_topics: all(args, "undelete-topic"),
         latest: args.get_flag("latest"),
         mode: mode.unwrap_or_default(),
+        consent: Some(match args.get_flag("yes") {
+            true => |losses| admin::obtain_consent(true, losses),
+            false => |losses| admin::obtain_consent(false, losses),
+        }),
     };
     let report = restore::restore(config, &options).await?;
     if is_json(args) {

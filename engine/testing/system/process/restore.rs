@@ -425,6 +425,14 @@ fn remote_check_names_each_corrupt_or_missing_object_and_only_warns_of_orphans()
     assert_eq!(found("", 3, "fault"), [1, 2, 3].map(|index| key(&objects[index])));
     let (_, text, _) = remote("check", home, home);
     assert!(text.contains(&format!("FAULT {}: the object is missing", key(&objects[2]))), "{text}");
+    let unused = home.join("unused");
+    let result = report("restore --dry-run --latest", home, &unused, 0);
+    assert_eq!(names(&result, "not_restored", "unreadable_offsets").as_array().unwrap().len(), 2);
+    let (code, _, errors) = remote("restore --latest --force", home, &unused);
+    assert!(
+        code == 1 && errors.contains("cannot get past") && errors.contains("add --yes"),
+        "{errors}"
+    );
     assert!(bucket(home) == before);
 
     let head = file_named(home, "head");

@@ -30,6 +30,14 @@ impl Confirmation {
     }
 }
 
+/// As `Confirmation::ask`, for a command that defines its own `--yes`.
+///
+/// # Errors
+/// The operator has declined, or cannot be asked. `failed` prints the text.
+pub fn obtain_consent(has_yes: bool, risks: &[String]) -> Result<(), String> {
+    Question::new(has_yes).ask(risks)
+}
+
 /// How a command obtains consent.
 #[derive(Clone, Copy)]
 pub(crate) struct Question<'a> {

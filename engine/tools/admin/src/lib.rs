@@ -46,6 +46,7 @@ pub mod view;
 pub use cluster::check::{Check as HealthCheck, Outcome};
 pub use cluster::disk_checks::FREE_PERCENT_MIN;
 pub use cluster::health::{check_health, health_checks};
+pub use confirm::obtain_consent;
 pub use connection::{Where, count_properties};
 pub use deserializer::{WORKER_ARGUMENT, run_worker};
 pub use failures::failed;

@@ -29,4 +29,4 @@ pub use report::{
     CheckReport, Finding, Loss, RepairReport, RepairStep, RestoreReport, RestoredPartition,
     Severity,
 };
-pub use run::{RestoreMode, RestoreOptions, restore};
+pub use run::{Consent, RestoreMode, RestoreOptions, restore};

@@ -37,7 +37,7 @@ pub struct RepairOptions {
     pub topics: Vec<String>,
     /// Whether to download every object, and so find corrupt chunks.
     pub deep: bool,
-    /// Whether offsets that no intact object has may be skipped.
+    /// Whether offsets and metadata that no intact object has may be skipped.
     pub skip_lost: bool,
     /// Whether to apply the repairs, instead of only reporting them.
     pub execute: bool,
@@ -139,7 +139,7 @@ async fn repair_heads(
     let mut steps = Vec::from_iter(for_each(ids, CONCURRENCY, repair).await?.into_iter().flatten());
     if options.topics.is_empty() {
         steps.extend(update_owner(&source, options.execute).await?);
-        steps.extend(rebuild_snapshot(&source, options.execute).await?);
+        steps.extend(rebuild_snapshot(&source, options).await?);
     }
     let refused = steps.iter().any(|step| step.refused);
     steps
@@ -177,14 +177,18 @@ async fn update_owner(source: &Source, execute: bool) -> Result<Option<RepairSte
 }
 
 /// Replaces a missing or corrupt metadata snapshot with one that any broker's snapshot supersedes.
-async fn rebuild_snapshot(source: &Source, execute: bool) -> Result<Option<RepairStep>, Failure> {
+async fn rebuild_snapshot(
+    source: &Source,
+    options: &RepairOptions,
+) -> Result<Option<RepairStep>, Failure> {
     let Source { archive, metadata, .. } = source;
     let is_newer = matches!(metadata.unreadable, Some(Unreadable::Newer(_)));
     if metadata.header.is_some() || is_newer || metadata.entries.is_empty() {
         return Ok(None);
     }
     let (key, count) = (metadata_key(&archive.layout), metadata.entries.len());
-    if execute {
+    let refused = !options.skip_lost;
+    if options.execute && !refused {
         let stamp = Stamp { generation: archive.generation, ..Stamp::default() };
         let content = content_of(&metadata.entries);
         Slot::default().write(&archive.bucket, &key, (stamp, clock::unix_ms()), &content).await?;
@@ -193,7 +197,7 @@ async fn rebuild_snapshot(source: &Source, execute: bool) -> Result<Option<Repai
         "rebuild the metadata snapshot from the descriptions of {count} topics, without ACLs, \
          quotas, users and the topics that are not tiered"
     );
-    Ok(Some(RepairStep { kind: "rebuild_snapshot", key, action, refused: false }))
+    Ok(Some(RepairStep { kind: "rebuild_snapshot", key, action, refused }))
 }
 
 /// Makes the brokers read their heads again, also if only an interrupted repair has changed them.

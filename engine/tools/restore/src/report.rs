@@ -160,7 +160,7 @@ pub struct RepairStep {
     pub key: String,
     /// What the step does, as a lower-case clause.
     pub action: String,
-    /// The step skips lost records, and `--skip-lost` does not allow that. Its partition stays as
-    /// it is.
+    /// The step skips lost records or metadata, and `--skip-lost` does not allow that. Its object
+    /// stays as it is.
     pub refused: bool,
 }

@@ -38,7 +38,17 @@ pub struct RestoreOptions {
     pub latest: bool,
     /// What the restore may change.
     pub mode: RestoreMode,
+    /// Decides whether the source cluster is fenced although the bucket is damaged. Without it, the
+    /// restore goes ahead.
+    pub consent: Option<Consent>,
 }
+
+/// Fails unless the operator accepts these losses.
+pub type Consent = fn(&[String]) -> Result<(), String>;
+
+/// The kinds of losses that a repair of the bucket may avoid, but only before the restore.
+const OF_DAMAGE: [&str; 5] =
+    ["missing_objects", "unreadable_offsets", "producer_state", "offsets_snapshots", "older_store"];
 
 /// What a restore may change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -111,6 +121,9 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
         describe((&source, &survey, &cut), &plan, &extents, &mut report);
     } else {
         if !report.rehearsal {
+            if let Some(consent) = options.consent {
+                consent(&damage((&source, &survey, &cut), &plan, &extents))?;
+            }
             source.archive.bucket.probe("probe/").await.map_err(|error| error.to_string())?;
         }
         if options.mode == RestoreMode::IfStopped {
@@ -129,6 +142,20 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
     }
     add_general_losses(config, options, survey, &mut report);
     Ok(report)
+}
+
+/// One line for each loss that damage to the bucket would cause.
+fn damage(state: (&Source, &Survey, &Cut), plan: &Plan, extents: &Extents) -> Vec<String> {
+    let mut preview = RestoreReport::default();
+    describe(state, plan, extents, &mut preview);
+    let line = |Loss { message, names, .. }: &Loss| match &names[..] {
+        [] => (*message).to_owned(),
+        [only] => format!("{message} ({only})"),
+        [first, rest @ ..] => {
+            format!("{message} ({first}, and {} more that --dry-run lists)", rest.len())
+        }
+    };
+    preview.not_restored.iter().filter(|loss| OF_DAMAGE.contains(&loss.kind)).map(line).collect()
 }
 
 /// Fails if the bucket already knows the configured cluster id, unless an interrupted restore into
@@ -275,6 +302,11 @@ fn describe(
                    before the restore, because new records reuse the offsets.";
     let lost = survey.extents.values().filter_map(|extent| extent.lost_tail.clone());
     report.not_restored.extend(Loss::of("missing_objects", message, lost.collect()));
+    let message = "The objects of these offsets are missing or truncated, so consumers cannot get past \
+                   them until you recover the objects or run `weir remote repair`.";
+    let restored = survey.extents.iter().filter(|(id, _)| extents.contains_key(id));
+    let unreadable = restored.flat_map(|(_, extent)| extent.unreadable_offsets.clone());
+    report.not_restored.extend(Loss::of("unreadable_offsets", message, unreadable.collect()));
     let message = "The heads of these partitions lacked objects, which are attached.";
     let rebuilt = survey.extents.values().filter_map(|one| Some(one.rebuilt.as_ref()?.0.clone()));
     report.changed.extend(Loss::of("attached_objects", message, rebuilt.collect()));

@@ -49,6 +49,8 @@ pub(super) struct Extent {
     pub(super) rebuilt: Option<(String, Head)>,
     /// Names the offsets after `end` that were uploaded, and that no object has.
     pub(super) lost_tail: Option<String>,
+    /// Names the offsets before `end` whose objects are missing or have another size.
+    pub(super) unreadable_offsets: Vec<String>,
 }
 
 /// A topic of the metadata snapshot that is to be restored.
@@ -229,7 +231,7 @@ impl Survey {
 fn unusable_snapshot(source: &Source, why: &str) -> Failure {
     let key = metadata_key(&source.archive.layout);
     let remedy = "a restore needs it, so recover an earlier version of the object, or rebuild it \
-                  from the topics' descriptions with `weir remote repair`";
+                  from the topics' descriptions with `weir remote repair --skip-lost`";
     Failure::Mismatch(format!("{key}: the snapshot is {why}; {remedy}"))
 }
 
@@ -296,6 +298,10 @@ async fn read_partition(
     let name = format!("{topic}-{}", id.partition);
     let lost_tail = source.holdings.lost_tail(id, found.head());
     let lost_tail = lost_tail.map(|offsets| format!("{name}: {}", text_of(&offsets)));
+    let entries = found.head().entries.iter();
+    let absent = entries.filter(|entry| entry.data_bytes > 0 && !found.listing.has(entry));
+    let unreadable_offsets =
+        absent.map(|entry| format!("{name}: {}", text_of(&entry.offsets()))).collect();
     let rebuilt = found.rebuilt.map(|rebuilt| (name, rebuilt.head));
-    Ok(Extent { lost_tail, rebuilt, ..extent })
+    Ok(Extent { lost_tail, unreadable_offsets, rebuilt, ..extent })
 }
