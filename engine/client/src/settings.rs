@@ -145,6 +145,11 @@ impl CommandConfig {
         })
     }
 
+    /// The names of the properties that do not concern connections. One may be a stray secret.
+    pub fn other_names(&self) -> impl Iterator<Item = &str> {
+        self.others.0.keys().map(String::as_str)
+    }
+
     /// The value of a property that does not concern connections, unless it is empty.
     #[must_use]
     pub fn property(&self, name: &str) -> Option<&str> {

@@ -136,6 +136,7 @@ fn client_property_is_obeyed_or_refused_and_a_file_may_have_those_of_application
         ("", "consume t -X isolation.level=read_uncommitted --read-committed", Err("remove one")),
         ("", "consume t -X isolation.level=none", Err("expected read_committed or")),
         ("isolaton.level=read_uncommitted", "consume t", Err("did you mean isolation.level?")),
+        ("ISOLATION_LEVEL=read_uncommitted", "consume t", Err("did you mean isolation.level?")),
         ("security.protocl=SSL", "topic list", Err("did you mean security.protocol?")),
         ("auto.offset.reset=latest", "consume t --until-time now", Ok("")),
         ("group.id=app", "consume t", Err("-X group.id=")),

@@ -7,6 +7,7 @@
 use crate::failures::join_failures;
 use crate::view::remark;
 use client::{CommandConfig, Overrides, connection_properties};
+use std::collections::BTreeSet;
 
 /// The properties that every command obeys.
 pub(crate) const CLIENT_ID: &str = "client.id";
@@ -43,21 +44,22 @@ impl ClientProperties {
         let ineffective =
             config.ineffective_overrides.iter().filter(|(name, _)| !is_interpreted(name));
         let mut failures = Vec::from_iter(ineffective.map(|(_, why)| format!("-X: {why}")));
-        let (path, mut unused) = (config.path.display(), Vec::new());
-        for name in config.unused.iter().map(String::as_str) {
-            if supported.contains(&name) || overrides.contains(name) {
-                continue;
-            }
+        let path = config.path.display();
+        let is_foreign = |name: &&str| !supported.contains(name) && !overrides.contains(name);
+        let unused = Vec::from_iter(config.unused.iter().map(String::as_str).filter(is_foreign));
+        let names =
+            BTreeSet::from_iter(config.other_names().filter(is_foreign).chain(unused.clone()));
+        for name in names {
+            let typed = name.to_lowercase().replace(['_', '-'], ".");
             let is_meant = |known: &&&str| {
-                known.len() >= MISSPELLING_LENGTH_MIN
-                    && strsim::levenshtein(name, known) <= MISSPELLING_DISTANCE_MAX
+                let is_long = known.len() >= MISSPELLING_LENGTH_MIN;
+                strsim::levenshtein(&typed, known)
+                    <= if is_long { MISSPELLING_DISTANCE_MAX } else { 0 }
             };
-            match supported.iter().find(is_meant) {
-                Some(meant) => {
-                    failures.push(format!("{path}: {name} is unknown; did you mean {meant}?"))
-                }
-                None => unused.push(name),
-            }
+            let meant = supported.iter().find(is_meant);
+            failures.extend(
+                meant.map(|meant| format!("{path}: {name} is unknown; did you mean {meant}?")),
+            );
         }
         join_failures(failures)?;
         if !unused.is_empty() {
