@@ -99,7 +99,7 @@ pub(super) fn time(text: &str) -> Result<i64, String> {
 
 /// Prints the time that a flag was understood as, on standard error.
 pub(super) fn report_time(flag: &str, unix_ms: i64) {
-    crate::failures::report(&format!("{flag} is {}", format_rfc3339(unix_ms)));
+    crate::view::remark(&format!("{flag} is {}", format_rfc3339(unix_ms)));
 }
 
 #[cfg(test)]

@@ -11,18 +11,15 @@ use std::collections::BTreeSet;
 
 /// Returns a risk for each broker that gets nearly full, or cannot be checked. `before` has the current assignments, in the order of
 /// `plan`. The reassignments that are `moving` still need their space.
-///
-/// # Errors
-/// A broker's replicas would not fit even after those that leave it are deleted.
 pub(super) async fn check(
     cluster: &mut Cluster,
     before: &[PartitionAssignment],
     plan: &[PartitionAssignment],
     moving: &BTreeMap<Partition, [Vec<i32>; 3]>,
-) -> Result<Vec<String>, String> {
+) -> Vec<String> {
     let pairs = || before.iter().zip(plan);
     if pairs().all(|(old, new)| without(&new.replicas, &old.replicas).is_empty()) {
-        return Ok(Vec::new());
+        return Vec::new();
     }
     let (disks, failures) = sizes::disks(cluster).await;
     let (mut added, mut removed) = (BTreeMap::<i32, i64>::new(), BTreeMap::<i32, i64>::new());
@@ -70,12 +67,12 @@ pub(super) async fn check(
             display_bytes(free)
         );
         if bytes - removed.get(&broker).unwrap_or(&0) > free {
-            return Err(format!("{problem}; free space there, or use `weir cluster balance`"));
+            risks.push(format!("{problem}; free space there, or use `weir cluster balance`"));
         } else if bytes + promised > space.intake_max {
             risks.push(format!(
                 "{problem}; a log directory may fill up, which stops all writes to it"
             ));
         }
     }
-    Ok(risks)
+    risks
 }

@@ -15,14 +15,14 @@ fn by_topic<'a>(partitions: impl Iterator<Item = &'a Partition>, effect: &str) -
     let mut counts = BTreeMap::<&str, usize>::new();
     partitions.for_each(|(topic, _)| *counts.entry(topic).or_default() += 1);
     let reason =
-        |(topic, count)| (format!("topic {topic}"), format!("{count} partitions {effect}"));
+        |(topic, count)| (format!("topic {topic}"), format!("{count} of its partitions {effect}"));
     counts.into_iter().map(reason).collect()
 }
 
 /// The partitions that have no leader now, on whichever broker.
 pub(super) fn offline(all: &Partitions) -> Reasons {
     let offline = all.iter().filter(|(_, one)| one.leader_id < 0).map(|(id, _)| id);
-    by_topic(offline, "are offline; see `weir cluster partitions --offline`")
+    by_topic(offline, "had no leader; see `weir cluster partitions --offline`")
 }
 
 /// The partitions that the restart of `node` takes offline or below `min.insync.replicas`, even if
@@ -40,7 +40,7 @@ pub(super) async fn of_restart(
         .partition(|(id, one)| effective_min_isr(&min, id, one) == one.replica_nodes.len());
     let stalled = if needs_node { others } else { Vec::new() };
     let effects = [
-        (alone, "have no other replica and would be offline; raise the replication factor"),
+        (alone, "would be offline, with no other replica; raise the replication factor"),
         (
             strict,
             "would fall below min.insync.replicas and reject acks=all; raise the replication factor",

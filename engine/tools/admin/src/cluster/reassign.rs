@@ -149,7 +149,7 @@ async fn execute(
         before.push(PartitionAssignment { replicas, ..one.clone() });
     }
     let unstarted = |why| format!("{why}; no reassignment was started");
-    let risks = free_space::check(cluster, &before, plan, &moving).await.map_err(unstarted)?;
+    let risks = free_space::check(cluster, &before, plan, &moving).await;
     let dirs_before = plan_dirs::check(cluster, log_dirs).await.map_err(unstarted)?;
     confirmation.ask(&risks)?;
     if let Some(path) = undo {

@@ -245,10 +245,7 @@ impl RestartCheck {
                 if is_dangerous { "" } else { "; to accept the downtime, add --allow-downtime" };
             if !self.wait || is_permanent {
                 show(&reasons, format);
-                return Err(format!(
-                    "node {node} may not be restarted now: {} reasons{flag}",
-                    reasons.len()
-                ));
+                return Err(format!("node {node} may not be restarted now{flag}"));
             }
             if reasons.len() < fewest_reasons {
                 fewest_reasons = reasons.len();
