@@ -37,7 +37,7 @@ fn restore_command() -> Command {
             )
             .conflicts_with("force"),
             flag("force", "Fence the old cluster even if it is still running"),
-            flag("yes", "Restore from a damaged bucket; otherwise the command asks on a terminal, and fails without one").short('y'),
+            flag("yes", "Restore from a faulty bucket; otherwise the command asks on a terminal, and fails without one").short('y'),
             flag(
                 "latest",
                 "Keep every uploaded record, although transactions may then be incomplete",

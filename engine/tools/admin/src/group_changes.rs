@@ -6,7 +6,7 @@
 use super::confirm::Confirmation;
 use super::failures::{format_error, join_failures, unchanged_if_any};
 use super::group_state::{committed, described, position};
-use super::offsets::{Offsets, Partition};
+use super::offsets::{Offsets, Partition, name_of};
 use super::offsets_file;
 use super::reset_targets::{To, targets};
 use super::share_group;
@@ -24,10 +24,6 @@ use wire::messages::{
 /// The error code that the coordinator returned for each partition.
 type Results = BTreeMap<Partition, i16>;
 type Commits = BTreeMap<Partition, OffsetFetchPartitionResponse>;
-
-pub(super) fn name_of((topic, index): &Partition) -> String {
-    format!("{topic}-{index}")
-}
 
 async fn is_share_group(cluster: &mut Cluster, group: &str) -> Result<bool, String> {
     let address = cluster.coordinator_of(group).await?;

@@ -20,6 +20,10 @@ pub(crate) type Partition = (String, i32);
 /// The first offset at or after a timestamp, or -1 if no record is that late.
 pub(crate) type Offsets = BTreeMap<Partition, i64>;
 
+pub(super) fn name_of((topic, index): &Partition) -> String {
+    format!("{topic}-{index}")
+}
+
 /// What to ask for: a timestamp in milliseconds, `LATEST` or `EARLIEST`. With `read_committed`, the
 /// latest offset is the last stable offset.
 #[derive(Clone, Copy)]

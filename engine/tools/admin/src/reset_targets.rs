@@ -1,7 +1,6 @@
 //! Finds the new offsets of `weir group reset-offsets`, and the targets that look like mistakes.
 
-use crate::group_changes::name_of;
-use crate::offsets::{self, EARLIEST, LATEST, Offsets, Partition};
+use crate::offsets::{self, EARLIEST, LATEST, Offsets, Partition, name_of};
 use crate::offsets_file;
 use crate::view::remark;
 use client::Cluster;

@@ -38,7 +38,7 @@ pub struct RestoreOptions {
     pub latest: bool,
     /// What the restore may change.
     pub mode: RestoreMode,
-    /// Decides whether the source cluster is fenced although the bucket is damaged. Without it, the
+    /// Decides whether the source cluster is fenced although the bucket has faults. Without it, the
     /// restore goes ahead.
     pub consent: Option<Consent>,
 }
@@ -47,7 +47,7 @@ pub struct RestoreOptions {
 pub type Consent = fn(&[String]) -> Result<(), String>;
 
 /// The kinds of losses that a repair of the bucket may avoid, but only before the restore.
-const OF_DAMAGE: [&str; 5] =
+const AVOIDABLE: [&str; 5] =
     ["missing_objects", "unreadable_offsets", "producer_state", "offsets_snapshots", "older_store"];
 
 /// What a restore may change.
@@ -79,13 +79,13 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
     }
     target::check_empty(config).map_err(|error| error.to_string())?;
     let source = Source::find(bucket, options.source_cluster.as_deref()).await;
-    let source = source.map(|source| Source { allows_late: options.latest, ..source });
     let source = source.map_err(|failure| match failure {
         Failure::Corrupt(key) => {
             format!("{key} is missing or corrupt; recover an earlier version of the object")
         }
         failure => text(failure),
     })?;
+    let source = Source { allows_late: options.latest, ..source };
     check_new_cluster_id(config, &source).await.map_err(text)?;
     source.archive.identity().await.map_err(|failure| match failure {
         Failure::Corrupt(key) => format!(
@@ -110,10 +110,9 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
         ..RestoreReport::default()
     };
     let plan = Plan::of(&survey, &config.set, &mut report)?;
-    let cut = if options.latest {
-        Cut::default()
-    } else {
-        Cut::read(&source, &plan).await.map_err(text)?
+    let cut = match options.latest {
+        true => Cut::default(),
+        false => Cut::read(&source, &plan).await.map_err(text)?,
     };
     // Computing the offset ranges now also finds errors that would stop the restore halfway.
     let extents = extents_at(&source, &survey, &plan, &cut).await.map_err(text)?;
@@ -121,9 +120,8 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
         describe((&source, &survey, &cut), &plan, &extents, &mut report);
     } else {
         if !report.rehearsal {
-            if let Some(consent) = options.consent {
-                consent(&damage((&source, &survey, &cut), &plan, &extents))?;
-            }
+            let losses = || avoidable_losses((&source, &survey, &cut), &plan, &extents);
+            options.consent.map_or(Ok(()), |consent| consent(&losses()))?;
             source.archive.bucket.probe("probe/").await.map_err(|error| error.to_string())?;
         }
         if options.mode == RestoreMode::IfStopped {
@@ -144,8 +142,12 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
     Ok(report)
 }
 
-/// One line for each loss that damage to the bucket would cause.
-fn damage(state: (&Source, &Survey, &Cut), plan: &Plan, extents: &Extents) -> Vec<String> {
+/// One line for each loss that a fault of the bucket would cause.
+fn avoidable_losses(
+    state: (&Source, &Survey, &Cut),
+    plan: &Plan,
+    extents: &Extents,
+) -> Vec<String> {
     let mut preview = RestoreReport::default();
     describe(state, plan, extents, &mut preview);
     let line = |Loss { message, names, .. }: &Loss| match &names[..] {
@@ -155,7 +157,7 @@ fn damage(state: (&Source, &Survey, &Cut), plan: &Plan, extents: &Extents) -> Ve
             format!("{message} ({first}, and {} more that --dry-run lists)", rest.len())
         }
     };
-    preview.not_restored.iter().filter(|loss| OF_DAMAGE.contains(&loss.kind)).map(line).collect()
+    preview.not_restored.iter().filter(|loss| AVOIDABLE.contains(&loss.kind)).map(line).collect()
 }
 
 /// Fails if the bucket already knows the configured cluster id, unless an interrupted restore into

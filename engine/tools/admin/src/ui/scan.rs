@@ -148,14 +148,10 @@ async fn locate(
     let earliest = reader.offsets(partitions, OffsetSpec::Earliest).await?;
     // The high watermarks come first, so that new records do not pass for an open transaction.
     let high = reader.high_watermarks(partitions).await?;
-    let (mut ends, deadline) = (high.clone(), clock::now() + query.transaction_wait);
-    while query.read_committed {
-        ends = reader.offsets(partitions, OffsetSpec::Latest).await?;
-        if ends.iter().all(|(id, end)| *end >= high[id]) || clock::now() >= deadline {
-            break;
-        }
-        timer::sleep(TRANSACTION_POLL).await;
-    }
+    let ends = match query.read_committed {
+        true => last_stable_offsets(query, reader, &high).await?,
+        false => high.clone(),
+    };
     let by_time = match start {
         Start::Time(ms) => reader.offsets(partitions, OffsetSpec::Time(*ms)).await?,
         _ => BTreeMap::new(),
@@ -177,6 +173,22 @@ async fn locate(
         gaps.unstable.extend(gap(end.max(wanted)..high[partition]));
     }
     Ok((ranges, gaps))
+}
+
+/// Waits, as long as the query allows, until these reach the `high` watermarks.
+async fn last_stable_offsets(
+    query: &Query,
+    reader: &mut TopicReader,
+    high: &BTreeMap<i32, i64>,
+) -> Result<BTreeMap<i32, i64>, String> {
+    let deadline = clock::now() + query.transaction_wait;
+    loop {
+        let ends = reader.offsets(&query.partitions, OffsetSpec::Latest).await?;
+        if ends.iter().all(|(id, end)| *end >= high[id]) || clock::now() >= deadline {
+            return Ok(ends);
+        }
+        timer::sleep(TRANSACTION_POLL).await;
+    }
 }
 
 impl Scan<'_> {
