@@ -2,11 +2,13 @@
 
 use crate::common::{BrokerExt, body, start_broker, temporary};
 use crate::produce_consume::{Running, failure, numbers, remarks, rows, text};
+use crate::three_nodes::three_nodes;
 use model::{BatchBuilder, Compression, Producer, ProducerId, TopicRef};
 use std::io::{BufRead as _, BufReader, Read as _};
 use testkit::{Broker, eventually};
 use wire::messages::{
-    EndTxnRequest, EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse,
+    EndTxnRequest, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse,
+    InitProducerIdRequest, InitProducerIdResponse,
 };
 use wire::{ApiKey, produce};
 
@@ -98,6 +100,33 @@ fn consume_prints_committed_records_and_fails_if_an_open_transaction_hides_some(
         (output.status.code(), &*output.stdout),
         (Some(0), &b"committed\nlater\nplain\n"[..])
     );
+}
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn consume_fails_at_an_open_transaction_while_a_coordinator_does_not_respond() {
+    let mut cluster = three_nodes(&["--broker.session.timeout.ms=600000"]);
+    let at = cluster.bootstrap_servers();
+    let leader = rows(&at, "cluster partitions t")[0]["leader"].as_u64().unwrap() as usize - 1;
+    let id = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p"]
+        .into_iter()
+        .find(|id| {
+            let request =
+                FindCoordinatorRequest { key: (*id).to_owned(), key_type: 1, ..Default::default() };
+            let found = eventually("the coordinator is known", || {
+                let response: FindCoordinatorResponse =
+                    cluster.nodes[leader].client().call(&request, 3);
+                (response.error_code == 0).then_some(response.node_id)
+            });
+            found as usize == leader + 1
+        });
+    let _open = begin(&cluster.nodes[leader], id.expect("each broker coordinates some ids"));
+    let at = cluster.nodes[leader].address.clone();
+    assert_eq!(text(&at, "consume t", ""), "");
+    cluster.nodes[(leader + 1) % 3].process().signal("STOP").unwrap();
+    eventually("the command cannot rule a commit out", || {
+        failure(&at, "consume t --timeout 2s", "").contains("follow an open transaction")
+    });
 }
 
 #[test]

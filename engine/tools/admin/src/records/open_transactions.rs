@@ -4,11 +4,16 @@
 //! A `read_committed` fetch returns nothing from the first open transaction on. The output is
 //! complete without that transaction, unless committed records follow it.
 
+use crate::failures::ask_every_broker;
 use crate::view::remark;
-use client::{PartitionRecords, ReadOptions, Settings, TopicReader, TransactionEvent};
+use client::{
+    Cluster, OffsetSpec, PartitionRecords, ReadOptions, Settings, TopicReader, TransactionEvent,
+};
 use runtime::clock::{self, Nanos};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use wire::ApiKey;
+use wire::messages::{ListTransactionsRequest, ListTransactionsResponse};
 
 /// A commit returns before its markers are written, so a transaction counts as open only after this
 /// time.
@@ -23,6 +28,8 @@ pub(crate) struct OpenTransactions {
     settings: Settings,
     /// It reads beyond the last stable offset, and is opened at the first need.
     uncommitted: Option<TopicReader>,
+    /// It queries the transaction coordinators, and is opened at the first need too.
+    cluster: Option<Cluster>,
     waits: BTreeMap<i32, Wait>,
 }
 
@@ -36,7 +43,7 @@ struct Wait {
 impl OpenTransactions {
     pub(crate) fn new(topic: &str, brokers: &str, settings: &Settings) -> Self {
         let (topic, brokers, settings) = (topic.to_owned(), brokers.to_owned(), settings.clone());
-        Self { topic, brokers, settings, uncommitted: None, waits: BTreeMap::new() }
+        Self { topic, brokers, settings, uncommitted: None, cluster: None, waits: BTreeMap::new() }
     }
 
     /// Notes a fetch that has stopped at `offset`, before the partition's `end`. Returns whether the
@@ -96,7 +103,7 @@ impl OpenTransactions {
         ))
     }
 
-    /// Whether these offsets have a committed record, or cannot all be read.
+    /// Whether these offsets have a committed record, even without its marker, or that is unknown.
     pub(crate) async fn may_hide_records(
         &mut self,
         partition: i32,
@@ -127,8 +134,40 @@ impl OpenTransactions {
             }
         };
         reader.unassign(partition);
+        // The last stable offset comes last, because a commit may complete during the other lookups.
+        let found = found
+            || self.may_be_committing(search.producers).await?
+            || reader.offsets_with(&[partition], OffsetSpec::Latest, true).await?[&partition]
+                > offsets.start;
         self.uncommitted = Some(reader);
         Ok(found)
+    }
+
+    /// Whether one of these producers has committed and its markers are still due, or a coordinator
+    /// cannot say so.
+    async fn may_be_committing(&mut self, producers: BTreeSet<i64>) -> Result<bool, String> {
+        if producers.is_empty() {
+            return Ok(false);
+        }
+        let cluster = match &mut self.cluster {
+            Some(cluster) => cluster,
+            none => none.insert(Cluster::open_first(&self.brokers, &self.settings).await?),
+        };
+        if !cluster.supports(ApiKey::ListTransactions).await? {
+            return Ok(false);
+        }
+        let request = ListTransactionsRequest {
+            state_filters: vec!["PrepareCommit".to_owned()],
+            producer_id_filters: Vec::from_iter(producers),
+            ..Default::default()
+        };
+        cluster.metadata(Some(Vec::new())).await?;
+        let (responses, missing) =
+            ask_every_broker::<_, ListTransactionsResponse>(cluster, &request).await;
+        let is_clear = |one: &ListTransactionsResponse| {
+            one.error_code == 0 && one.transaction_states.is_empty()
+        };
+        Ok(!(missing.is_empty() && responses.iter().all(|(_, one)| is_clear(one))))
     }
 }
 
