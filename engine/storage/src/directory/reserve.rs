@@ -19,6 +19,9 @@ const BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Log recovery at startup may use the reserved disk space except for this fraction of it (a
 /// quarter), which stays for catalog writes and deletions.
 const KEPT_SHARE: u64 = 4;
+/// A log whose segment cannot grow journals at most this fraction of the reserve. Recovery then has
+/// space for 48 such logs, and small writes such as offset commits still succeed for a long time.
+const LOG_SHARE: u64 = 64;
 
 /// The reserved disk space of one log directory. All shards share it.
 #[derive(Debug, Default)]
@@ -76,6 +79,12 @@ impl Reserve {
         let (total, free) = self.file.space()?;
         let bytes = (total / SHARE).clamp(BYTES_MIN, BYTES_MAX).next_multiple_of(4096);
         Ok((bytes, free))
+    }
+
+    /// The most bytes that a log may journal although the disk has no space for them in its segment.
+    #[must_use]
+    pub fn bytes_per_log(&self) -> u32 {
+        (self.sizes().map_or(BYTES_MIN, |(bytes, _)| bytes) / LOG_SHARE) as u32
     }
 
     /// Grows the `reserve` file to its full size, if twice the missing space is free. Returns

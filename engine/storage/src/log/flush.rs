@@ -68,13 +68,13 @@ impl Log {
             result = Box::pin(self.flush_group(durable)).await;
         }
         self.state.borrow_mut().needs_room = false;
-        if result.as_ref().is_err_and(StorageError::is_transient) {
+        if let Some(error) = result.as_ref().err().filter(|error| error.is_transient()) {
             let mut state = self.state.borrow_mut();
             let reached = if durable { state.positions.durable() } else { state.positions.safe() };
             if reached.offset == state.log_end {
                 // All records are already as durable as requested. Only copying them to the segment
                 // failed, and no request waits for that.
-                state.lag_retry_at = clock::now() + LAG_RETRY;
+                self.back_off(&mut state, error);
                 result = Ok(());
             } else {
                 self.drop_unwritten(&mut state);
@@ -153,7 +153,7 @@ impl Log {
         {
             let scope = error.scope();
             match scope {
-                ErrorScope::Transient => state.lag_retry_at = clock::now() + LAG_RETRY,
+                ErrorScope::Transient => self.back_off(&mut state, error),
                 ErrorScope::Partition | ErrorScope::Directory => {
                     state.offline = true;
                     if !matches!(error, StorageError::Offline) {
@@ -170,6 +170,16 @@ impl Log {
         }
         self.idle.notify();
         result
+    }
+
+    /// Postpones the write-behind after a transient error. On a full disk, this also limits the
+    /// journaled bytes that have no space in the segment, because the next start must write them
+    /// into the reserved disk space.
+    fn back_off(&self, state: &mut LogState, error: &StorageError) {
+        state.lag_retry_at = clock::now() + LAG_RETRY;
+        if error.is_full() {
+            state.unallocated_bytes_max = self.home().reserve().bytes_per_log();
+        }
     }
 
     /// Returns the error that took this log offline, once.
@@ -222,6 +232,8 @@ impl Log {
         // An fsync is cheaper than journaling much that the segment already has.
         let is_written =
             state.positions.written().position > from.position + FlushSize::MEDIUM_BYTES;
+        let unallocated = u64::from(segment.end).saturating_sub(segment.allocated);
+        let fits = fits && unallocated <= state.unallocated_bytes_max.into();
         if !fits || len == 0 || is_written || from.position < segment.cached_from() {
             return None;
         }
@@ -322,7 +334,7 @@ impl Log {
         let (handed, moved_on) = runtime::both(handed, moved_on).await;
         match moved_on {
             Err(error) if error.is_transient() => {
-                self.state.borrow_mut().lag_retry_at = clock::now() + LAG_RETRY;
+                self.back_off(&mut self.state.borrow_mut(), &error);
             }
             other => other?,
         }

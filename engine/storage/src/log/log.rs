@@ -153,6 +153,9 @@ pub(super) struct LogState {
     /// Set if appends since the last flush have tried shared memory, which takes only records whose
     /// disk space is allocated.
     pub(super) needs_room: bool,
+    /// The most bytes beyond the segment's allocated space that the log may journal. It is limited
+    /// once the log has found the disk full, until an allocation succeeds after the backoff.
+    pub(super) unallocated_bytes_max: u32,
     pub(super) epochs: LeaderEpochs,
     pub(super) epochs_stored: bool,
     /// Whether the directory entries of all segment files are durable. Creating a file clears it.
@@ -266,6 +269,7 @@ impl Log {
                 kept_since: Nanos::default(),
                 write_behind_at: 0,
                 needs_room: false,
+                unallocated_bytes_max: u32::MAX,
                 epochs,
                 epochs_stored: true,
                 names_synced: true,

@@ -6,6 +6,7 @@
 use crate::StorageError;
 use crate::log::log::{Log, LogState};
 use model::limits::DISK_BLOCK_BYTES;
+use runtime::clock;
 use runtime::file::File;
 
 const AHEAD_BYTES_MIN: u64 = 16 * 1024;
@@ -100,7 +101,12 @@ impl Log {
             }
             result = file.allocate(allocated, length - allocated).await;
             if result.is_ok() {
-                self.state.borrow_mut().segments[index].allocated = length;
+                let mut state = self.state.borrow_mut();
+                state.segments[index].allocated = length;
+                // During a backoff, no write-behind would notice that the disk is full again.
+                if clock::now() >= state.lag_retry_at {
+                    state.unallocated_bytes_max = u32::MAX;
+                }
                 break;
             }
             // A failed call keeps the blocks that it got, and they may be the last of the disk.

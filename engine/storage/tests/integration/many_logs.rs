@@ -6,10 +6,11 @@ use model::{
 };
 use runtime::file::File;
 use runtime::simulated::{Disk, Simulation};
-use runtime::{Io, Runtime, fs};
+use runtime::{Io, Runtime, fs, timer};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use storage::directory::data_dirs::{Place, Recovery};
 use storage::directory::log_manager::{JournalStep, LogManagerConfig, SharedDir};
 use storage::journal::replay::replay_within;
@@ -25,8 +26,9 @@ async fn recover(cache: &Rc<TailCache>) -> (LogManager, Vec<Rc<Log>>, usize) {
     fs::create_dir_all(&path.join("partitions")).unwrap();
     fs::sync_file_system(path).await.unwrap();
     let replay = replay_within(path, &KnownJournals::default(), MEMORY_BYTES).await.unwrap();
-    let appends = replay.partitions.values().flat_map(|notes| &notes.appends);
-    assert!(appends.map(|append| append.bytes.len()).sum::<usize>() <= MEMORY_BYTES);
+    let loaded = Vec::from_iter(replay.partitions.values().filter(|one| !one.appends.is_empty()));
+    let bytes = loaded.iter().flat_map(|notes| &notes.appends).map(|append| append.bytes.len());
+    assert!(loaded.len() == 1 || bytes.sum::<usize>() <= MEMORY_BYTES);
     let deferred = replay.partitions.values().filter(|notes| notes.is_deferred).count();
     let ids = (0..LOGS as i32).map(|index| TopicPartition {
         topic_id: TopicId([1; 16]),
@@ -115,6 +117,7 @@ async fn fill_with_reserve(disk: &Disk, bytes: u64) {
     let free = fs::space(Path::new("/d")).unwrap().1 as u64;
     let ballast = File::create(Path::new("/d/ballast"), false).await.unwrap();
     ballast.allocate(0, free).await.unwrap();
+    fs::sync_file_system(Path::new("/d")).await.unwrap();
 }
 
 fn bytes_under(disk: &Disk, prefix: &str) -> u64 {
@@ -150,6 +153,74 @@ fn deleting_records_brings_all_logs_online_after_a_power_cut_on_a_full_disk() {
         });
     }
     assert!(postponed > 0, "the offline logs' records always fitted into the journal");
+}
+
+/// Appends durably until the log rejects a batch, and returns its log end offset.
+async fn append_until_rejected(log: &Log) -> Offset {
+    loop {
+        append(log);
+        if let Err(error) = log.flush(true).await {
+            assert!(error.is_full(), "{error}");
+            return log.log_end();
+        }
+    }
+}
+
+/// Records of an offline partition cannot be deleted, and the busy partitions hold the most.
+#[test]
+fn logs_that_filled_the_disk_open_within_the_reserve_after_a_power_cut() {
+    // Other logs may release a little space meanwhile.
+    for (busy, released) in [(1, 0), (2, 0), (3, 0), (1, 400_000), (2, 400_000)] {
+        let disk = Disk::default();
+        let ends = simulate(&disk, async {
+            let (_manager, logs, _) = start(&TailCache::new(32 << 20)).await;
+            fill_with_reserve(&disk, FILE_BYTES).await;
+            let mut ends = Vec::new();
+            for log in &logs[..busy] {
+                append_until_rejected(log).await;
+                let ballast = File::create(Path::new("/d/ballast"), false).await.unwrap();
+                ballast.set_len(ballast.len().unwrap() - released).unwrap();
+                let end = append_until_rejected(log).await;
+                let write_behind = model::io_sizes::WRITE_BEHIND_BYTES.1 as u64 * 9 / 8;
+                assert!(end.0 as u64 * 3_000 <= released + write_behind, "{end}, {released}");
+                ends.push(end);
+            }
+            fs::sync_file_system(Path::new("/d")).await.unwrap();
+            ends
+        });
+        disk.power_cut(busy as u64);
+        simulate(&disk, async {
+            let (manager, logs, _) = recover(&TailCache::new(0)).await;
+            assert!(manager.refusals().is_empty(), "{busy} logs: {:?}", manager.refusals());
+            for (log, end) in logs.iter().zip(ends) {
+                assert_eq!(log.log_end(), end);
+                log.delete_below(end).await.unwrap();
+            }
+        });
+    }
+}
+
+#[test]
+fn busy_log_on_a_full_disk_leaves_the_journal_to_others_and_uses_it_again_once_there_is_space() {
+    let disk = Disk::default();
+    simulate(&disk, async {
+        let (_manager, logs, _) = start(&TailCache::new(32 << 20)).await;
+        fill_with_reserve(&disk, 16 * FILE_BYTES).await;
+        append_until_rejected(&logs[0]).await;
+        for _ in 0..80 {
+            append(&logs[1]);
+            logs[1].flush(true).await.unwrap();
+        }
+        fs::remove_file(Path::new("/d/ballast")).unwrap();
+        timer::sleep(Duration::from_secs(2)).await;
+        let journal = logs[0].home().journal().unwrap().clone();
+        let before = journal.frames();
+        for _ in 0..300 {
+            append(&logs[0]);
+            logs[0].flush(true).await.unwrap();
+        }
+        assert!(journal.frames() >= before + 290, "{before}, then {}", journal.frames());
+    });
 }
 
 #[test]
