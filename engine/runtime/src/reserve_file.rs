@@ -1,13 +1,14 @@
 //! A file that holds disk space for the small writes that must succeed on a full disk.
 //!
 //! Other writers take any space that becomes free. The file therefore lends only as much as a write
-//! needs, and takes it back right afterwards. Its length is its only state, so threads can share
-//! it.
+//! needs, and takes it back right afterwards. Its length is its only state, and changes only under
+//! the file's lock, so tasks and threads can share it.
 
 use crate::file::{BLOCK_BYTES, File, OpenOptions};
-use crate::fs;
+use crate::{fs, timer};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 const NAME: &str = "reserve";
 const FIRST_LOAN_BYTES: u64 = 16 * 1024;
@@ -16,6 +17,7 @@ const FIRST_LOAN_BYTES: u64 = 16 * 1024;
 const LOAN_GROWTH: u64 = 4;
 /// btrfs frees an extent only as a whole, so a range is allocated as this many extents there.
 const BTRFS_EXTENTS: u64 = 64;
+const LOCK_RETRY: Duration = Duration::from_millis(1);
 
 /// The file `reserve` of a directory.
 #[derive(Debug, Default)]
@@ -80,8 +82,13 @@ impl ReserveFile {
         Ok((u64::try_from(total).unwrap_or(0), u64::try_from(free).unwrap_or(0)))
     }
 
-    fn open(&self) -> io::Result<(File, u64)> {
+    /// Opens and locks the file. A truncation during an allocation would leave a hole, which counts
+    /// in the length but holds no space.
+    async fn open(&self) -> io::Result<(File, u64)> {
         let file = File::open(&self.path, OpenOptions { write: true, ..OpenOptions::default() })?;
+        while !file.try_lock()? {
+            timer::sleep(LOCK_RETRY).await;
+        }
         file.len().map(|len| (file, len))
     }
 
@@ -91,16 +98,15 @@ impl ReserveFile {
     /// # Errors
     /// As open(2) and fallocate(2).
     pub async fn fill(&self, bytes: u64) -> io::Result<bool> {
-        let len = match self.open() {
+        let (_locked, len) = match self.open().await {
             Ok((file, _)) if file.is_on_btrfs() => return reclaim(&file, bytes).await,
-            Ok((_, len)) => len,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
+            Ok((file, len)) => (Some(file), len),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => (None, 0),
             Err(error) => return Err(error),
         };
         if len >= bytes || self.space()?.1 < 2 * (bytes - len) {
             return Ok(len >= bytes);
         }
-        // Allocate from position 0, because two concurrent `lend` calls can leave a hole.
         allocate(&File::create(&self.path, false).await?, 0, bytes).await.map(|()| true)
     }
 
@@ -135,7 +141,7 @@ impl ReserveFile {
     }
 
     async fn release(&self, bytes: u64, kept_bytes: u64) -> io::Result<u64> {
-        let (file, len) = self.open()?;
+        let (file, len) = self.open().await?;
         let rest = whole_blocks_in(len.saturating_sub(bytes).max(kept_bytes)).min(len);
         if rest < len {
             file.set_len(rest)?;
@@ -146,7 +152,7 @@ impl ReserveFile {
     }
 
     async fn take_back(&self, lent: u64) -> io::Result<()> {
-        let (file, len) = self.open()?;
+        let (file, len) = self.open().await?;
         // btrfs does not report its last free megabyte.
         let bytes = if file.is_on_btrfs() { lent } else { lent.min(self.space()?.1) };
         allocate(&file, len, whole_blocks_in(bytes)).await

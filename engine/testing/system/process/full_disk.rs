@@ -84,6 +84,26 @@ fn reserve_lends_a_part_of_its_space_again_and_again_on_btrfs() {
 
 #[test]
 #[ignore = "needs root and mkfs.btrfs: cargo xtask check"]
+fn concurrent_loans_leave_no_hole_in_the_reserve_on_btrfs() {
+    const BYTES: u64 = 4 << 20;
+    let (disk, _image) = Mounted::image("mkfs.btrfs", &["-q", "-f"], 256 << 20);
+    let reserve = ReserveFile::in_dir(disk.0.path());
+    let borrow = async |failures: u32| {
+        let mut errors = 0..failures;
+        let work = async || errors.next().map_or(Ok(()), Err);
+        reserve.lend(|| 0, |_| true, work).await.unwrap();
+    };
+    let lend = async {
+        assert!(reserve.fill(BYTES).await.unwrap());
+        runtime::all((1..=4).map(&borrow).collect()).await;
+    };
+    Runtime::new(Io::Host).unwrap().block_on(lend).unwrap();
+    let file = reserve.path().metadata().unwrap();
+    assert_eq!((file.len(), file.blocks() * 512), (BYTES, BYTES));
+}
+
+#[test]
+#[ignore = "needs root and mkfs.btrfs: cargo xtask check"]
 fn restarts_on_full_btrfs_keep_the_reserve_for_deletions() {
     let (disk, _image) = Mounted::image("mkfs.btrfs", &["-q", "-f"], 256 << 20);
     let (disk, data) = (disk.0.path(), disk.0.path().join("data"));
