@@ -556,6 +556,15 @@ async fn patch(file: &File, path: &Path, at: u64, bytes: &[u8]) -> Result<(), St
     let block = DISK_BLOCK_BYTES as u64;
     let (start, end) = (at / block * block, (at + bytes.len() as u64).next_multiple_of(block));
     let length = grow(file, path, end).await?;
+    // With copy-on-write, even an identical block takes new space, which a full disk lacks.
+    if file.is_copy_on_write() {
+        let len = (end - start) as usize;
+        let (_, stored) = file.read_at(ChunkWriter::with_capacity(len), start, len).await;
+        let place = (at - start) as usize;
+        if stored.bytes().get(place..place + bytes.len()) == Some(bytes) {
+            return Ok(());
+        }
+    }
     let mut around = vec![0; (end - start) as usize];
     let edges = [start, end - block];
     for &edge in if start == end - block { &edges[..1] } else { &edges[..] } {

@@ -1,8 +1,9 @@
 //! A node of a cluster stays operable on a full disk, and preallocation does not fill one.
 
-use crate::common::{BrokerExt, Mounted, batch, serve, small_broker, temporary};
+use crate::common::{BrokerExt, Mounted, batch, fetch_all, serve, small_broker, temporary};
 use crate::produce_consume::{Running, text};
 use crate::tiered_broker::files;
+use model::ErrorCode;
 use runtime::reserve_file::ReserveFile;
 use runtime::{Io, Runtime, fs};
 use std::io::Write;
@@ -100,6 +101,26 @@ fn concurrent_loans_leave_no_hole_in_the_reserve_on_btrfs() {
     Runtime::new(Io::Host).unwrap().block_on(lend).unwrap();
     let file = reserve.path().metadata().unwrap();
     assert_eq!((file.len(), file.blocks() * 512), (BYTES, BYTES));
+}
+
+#[test]
+#[ignore = "needs root and mkfs.btrfs: cargo xtask check"]
+fn recovery_on_full_btrfs_needs_no_space_for_records_that_their_segment_has() {
+    let (disk, _image) = Mounted::image("mkfs.btrfs", &["-q", "-f"], 256 << 20);
+    let (disk, data) = (disk.0.path(), disk.0.path().join("data"));
+    let start = || serve(&data, &["--weir.shards=1", "--weir.journal.bytes=25165824"]).start();
+    let broker = start();
+    let mut client = broker.client();
+    client.create("t", 1);
+    for offset in 0..100 {
+        assert_eq!(client.produce("t", -1, &batch(1, 50_000)), Some((0, offset)));
+    }
+    drop(broker);
+    fill(disk);
+    let (found, error) = fetch_all(&mut start().client(), 0, 0);
+    assert_eq!((found.len(), error), (100, ErrorCode::None));
+    let left = data.join("reserve").metadata().unwrap().len();
+    assert!(left > 3 << 20, "the reserve has {left} of 4 MiB");
 }
 
 #[test]
