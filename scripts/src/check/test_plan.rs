@@ -259,11 +259,14 @@ fn stored_json(job: Job, file: &str) -> Result<Value, String> {
 
 /// Builds every test binary and every program, and lists the tests that a check can run.
 pub(crate) fn build() -> Result<Built, String> {
-    let list = "nextest list --cargo-quiet --list-type=binaries-only --message-format=json --tests --test=* --bench=*";
+    let list = "nextest list --cargo-quiet --list-type=binaries-only --message-format=json --lib --bin=scripts --examples --test=* --bench=*";
     let list: Vec<_> = list.split(' ').chain(PACKAGES).collect();
     let binaries = stored_json(Job::new("test build", cargo_plugins::nextest()?, &list), BINARIES)?;
     let metadata = Job::new("list of packages", "cargo", &["metadata", "--format-version=1"]);
     let metadata = stored_json(metadata, METADATA)?;
+    if let Some(target) = unbuilt_target(&binaries, &metadata) {
+        return Err(format!("the test build omits {target}, so its tests would not run"));
+    }
     let (mut tests, mut benchmarks) = (Vec::new(), Vec::new());
     for (binary_id, binary) in binaries["rust-binaries"].as_object().into_iter().flatten() {
         let text = |key: &str| binary[key].as_str().unwrap_or_default().to_owned();
@@ -293,11 +296,29 @@ pub(crate) fn build() -> Result<Built, String> {
     }
 }
 
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// Names a target of the workspace that has tests, but no test binary.
+fn unbuilt_target(binaries: &Value, metadata: &Value) -> Option<String> {
+    let built = || binaries["rust-binaries"].as_object().into_iter().flat_map(|all| all.values());
+    let is_member =
+        |package: &&Value| items(&metadata["workspace_members"]).any(|id| *id == package["id"]);
+    items(&metadata["packages"]).filter(is_member).find_map(|package| {
+        let has_tests = |target: &&Value| target["test"] == true || target["kind"][0] == "test";
+        let is_unbuilt = |target: &&Value| {
+            !built().any(|one| {
+                one["package-id"] == package["id"] && one["binary-name"] == target["name"]
+            })
+        };
+        let target = items(&package["targets"]).filter(has_tests).find(is_unbuilt)?;
+        Some(format!("the target {} of {}", target["name"], package["name"]))
+    })
+}
+
 /// Whether a binary belongs to a default member, and its target does not have `test = false`.
 fn is_in_cargo_test(binary: &Value, metadata: &Value) -> bool {
-    fn items(list: &Value) -> impl Iterator<Item = &Value> {
-        list.as_array().into_iter().flatten()
-    }
     let id = &binary["package-id"];
     let package = items(&metadata["packages"]).filter(|package| package["id"] == *id);
     let mut targets = package.flat_map(|package| items(&package["targets"]));
@@ -340,6 +361,7 @@ fn ignore_text(report: &str, test: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn ignored_test_must_name_a_command_that_runs_it() {
@@ -348,6 +370,18 @@ mod tests {
         let tier = |test| Tier::of_ignored(&ignore_text(report, test));
         assert_eq!(tier("a::bc"), Ok(Tier::Gate));
         assert!(["a::b", "d", "e"].into_iter().all(|test| tier(test).is_err()));
+    }
+
+    #[test]
+    fn build_must_include_a_test_target_that_cargo_test_leaves_out() {
+        let target = json!({ "name": "integration", "kind": ["test"], "test": false });
+        let package = json!({ "id": "s", "name": "storage", "targets": [target] });
+        let metadata = json!({ "workspace_members": ["s"], "packages": [package] });
+        let unbuilt = |package: &str| {
+            let binary = json!({ "package-id": package, "binary-name": "integration" });
+            unbuilt_target(&json!({ "rust-binaries": { "one": binary } }), &metadata)
+        };
+        assert!(unbuilt("s").is_none() && unbuilt("other").is_some());
     }
 
     #[test]

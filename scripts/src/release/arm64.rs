@@ -54,7 +54,9 @@ pub(crate) fn run() -> Done {
         ("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER", Path::new(&runner)),
     ];
     // A single command would also compile the tests of both programs.
-    for line in ["build --bins -p weir -p loadgen", "test --tests -p model -p wire -p storage"] {
+    for line in
+        ["build --bins -p weir -p loadgen", "test --lib --test=* -p model -p wire -p storage"]
+    {
         let common = ["--quiet", "--locked", "--target", TARGET];
         steps::run_with_env("cargo", &line.split(' ').chain(common).collect::<Vec<_>>(), &env)?;
     }

@@ -396,7 +396,7 @@ fn crash_during_move(step: u64, seed: u64) -> bool {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask check"]
+#[ignore = "slow: cargo xtask check --long --parts simulations"]
 fn crash_at_any_step_of_a_move_between_log_directories_loses_no_record() {
     for seed in [0, 1, 4] {
         let steps = (1..).find(|step| crash_during_move(*step, seed)).unwrap();
