@@ -73,6 +73,14 @@ impl ReserveFile {
         &self.path
     }
 
+    /// The bytes that the file holds now.
+    ///
+    /// # Errors
+    /// As open(2) and fstat(2).
+    pub fn bytes(&self) -> io::Result<u64> {
+        File::open(&self.path, OpenOptions::default())?.len()
+    }
+
     /// The total and the free bytes of the file system.
     ///
     /// # Errors

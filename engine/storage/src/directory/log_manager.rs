@@ -443,6 +443,7 @@ impl LogManager {
             if let Err(error) = synced {
                 home.health().set_offline(&error);
             }
+            home.reserve().measure();
         }
     }
 

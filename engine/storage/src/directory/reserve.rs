@@ -7,10 +7,11 @@
 
 use crate::StorageError;
 use crate::directory::preallocation::Preallocation;
+use model::limits::DISK_BLOCK_BYTES;
 use runtime::reserve_file::ReserveFile;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The reserve is the size of the file system divided by this, within `BYTES_MIN` and `BYTES_MAX`.
 const SHARE: u64 = 64;
@@ -19,9 +20,9 @@ const BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Log recovery at startup may use the reserved disk space except for this fraction of it (a
 /// quarter), which stays for catalog writes and deletions.
 const KEPT_SHARE: u64 = 4;
-/// A log whose segment cannot grow journals at most this fraction of the reserve. Recovery then has
-/// space for 48 such logs, and small writes such as offset commits still succeed for a long time.
-const LOG_SHARE: u64 = 64;
+/// On a full disk, each log journals only so much that the next start can recover this many logs
+/// into the reserve. Small writes such as offset commits then still succeed for a long time.
+const RECOVERED_LOGS: u64 = 48;
 
 /// The reserved disk space of one log directory. All shards share it.
 #[derive(Debug, Default)]
@@ -30,6 +31,8 @@ pub struct Reserve {
     /// Whether an append has failed for lack of space, and the file system has not had enough free
     /// space since.
     is_disk_full: AtomicBool,
+    /// The bytes that the file lacked when `measure` last ran.
+    spent_bytes: AtomicU64,
     preallocation: Arc<Preallocation>,
 }
 
@@ -81,10 +84,24 @@ impl Reserve {
         Ok((bytes, free))
     }
 
+    /// Records how much of the reserve is spent, as it is after a recovery on a full disk.
+    pub(crate) fn measure(&self) {
+        let lengths = self.sizes().ok().zip(self.file.bytes().ok());
+        let spent = lengths.map_or(0, |((bytes, _), held)| bytes.saturating_sub(held));
+        self.spent_bytes.store(spent, Ordering::Relaxed);
+    }
+
+    /// Whether the reserve lacks space that it could not get back, which means that the disk is full.
+    pub(crate) fn is_spent(&self) -> bool {
+        self.spent_bytes.load(Ordering::Relaxed) > 0
+    }
+
     /// The most bytes that a log may journal although the disk has no space for them in its segment.
-    #[must_use]
-    pub fn bytes_per_log(&self) -> u32 {
-        (self.sizes().map_or(BYTES_MIN, |(bytes, _)| bytes) / LOG_SHARE) as u32
+    pub(crate) fn bytes_per_log(&self) -> u32 {
+        let bytes = self.sizes().map_or(BYTES_MIN, |(bytes, _)| bytes);
+        let spent = self.spent_bytes.load(Ordering::Relaxed);
+        let share = (bytes - bytes / KEPT_SHARE).saturating_sub(spent) / RECOVERED_LOGS;
+        (share as usize / DISK_BLOCK_BYTES * DISK_BLOCK_BYTES) as u32
     }
 
     /// Grows the `reserve` file to its full size, if twice the missing space is free. Returns
@@ -94,6 +111,7 @@ impl Reserve {
     /// An I/O error other than a full disk.
     pub async fn take(&self) -> Result<bool, StorageError> {
         let filled = async { self.file.fill(self.sizes()?.0).await }.await;
+        self.measure();
         match filled.map_err(|error| StorageError::of(self.file.path(), "fallocate", &error)) {
             Err(error) if error.is_transient() => Ok(false),
             other => other,

@@ -32,6 +32,16 @@ struct JournalAppend {
     to: Reached,
 }
 
+impl LogState {
+    /// Postpones the write-behind after a transient error. On a full disk, this also limits the
+    /// journaled bytes that have no space in the segment, because the next start must write them
+    /// into the reserved disk space.
+    fn back_off(&mut self, error: &StorageError) {
+        self.lag_retry_at = clock::now() + LAG_RETRY;
+        self.has_found_disk_full |= error.is_full();
+    }
+}
+
 impl Log {
     /// Makes everything appended so far survive a process crash or, with `durable`, a power loss.
     /// It may stop at the end of a segment, so call it again while `is_dirty`.
@@ -74,7 +84,7 @@ impl Log {
             if reached.offset == state.log_end {
                 // All records are already as durable as requested. Only copying them to the segment
                 // failed, and no request waits for that.
-                self.back_off(&mut state, error);
+                state.back_off(error);
                 result = Ok(());
             } else {
                 self.drop_unwritten(&mut state);
@@ -153,7 +163,7 @@ impl Log {
         {
             let scope = error.scope();
             match scope {
-                ErrorScope::Transient => self.back_off(&mut state, error),
+                ErrorScope::Transient => state.back_off(error),
                 ErrorScope::Partition | ErrorScope::Directory => {
                     state.offline = true;
                     if !matches!(error, StorageError::Offline) {
@@ -170,16 +180,6 @@ impl Log {
         }
         self.idle.notify();
         result
-    }
-
-    /// Postpones the write-behind after a transient error. On a full disk, this also limits the
-    /// journaled bytes that have no space in the segment, because the next start must write them
-    /// into the reserved disk space.
-    fn back_off(&self, state: &mut LogState, error: &StorageError) {
-        state.lag_retry_at = clock::now() + LAG_RETRY;
-        if error.is_full() {
-            state.unallocated_bytes_max = self.home().reserve().bytes_per_log();
-        }
     }
 
     /// Returns the error that took this log offline, once.
@@ -233,7 +233,10 @@ impl Log {
         let is_written =
             state.positions.written().position > from.position + FlushSize::MEDIUM_BYTES;
         let unallocated = u64::from(segment.end).saturating_sub(segment.allocated);
-        let fits = fits && unallocated <= state.unallocated_bytes_max.into();
+        let is_recoverable = unallocated == 0
+            || !(state.has_found_disk_full || home.reserve().is_spent())
+            || unallocated <= home.reserve().bytes_per_log().into();
+        let fits = fits && is_recoverable;
         if !fits || len == 0 || is_written || from.position < segment.cached_from() {
             return None;
         }
@@ -334,7 +337,7 @@ impl Log {
         let (handed, moved_on) = runtime::both(handed, moved_on).await;
         match moved_on {
             Err(error) if error.is_transient() => {
-                self.back_off(&mut self.state.borrow_mut(), &error);
+                self.state.borrow_mut().back_off(&error);
             }
             other => other?,
         }

@@ -153,9 +153,8 @@ pub(super) struct LogState {
     /// Set if appends since the last flush have tried shared memory, which takes only records whose
     /// disk space is allocated.
     pub(super) needs_room: bool,
-    /// The most bytes beyond the segment's allocated space that the log may journal. It is limited
-    /// once the log has found the disk full, until an allocation succeeds after the backoff.
-    pub(super) unallocated_bytes_max: u32,
+    /// Whether the log has found the disk full, and no allocation has succeeded after the backoff.
+    pub(super) has_found_disk_full: bool,
     pub(super) epochs: LeaderEpochs,
     pub(super) epochs_stored: bool,
     /// Whether the directory entries of all segment files are durable. Creating a file clears it.
@@ -269,7 +268,7 @@ impl Log {
                 kept_since: Nanos::default(),
                 write_behind_at: 0,
                 needs_room: false,
-                unallocated_bytes_max: u32::MAX,
+                has_found_disk_full: false,
                 epochs,
                 epochs_stored: true,
                 names_synced: true,

@@ -105,7 +105,7 @@ impl Log {
                 state.segments[index].allocated = length;
                 // During a backoff, no write-behind would notice that the disk is full again.
                 if clock::now() >= state.lag_retry_at {
-                    state.unallocated_bytes_max = u32::MAX;
+                    state.has_found_disk_full = false;
                 }
                 break;
             }

@@ -200,6 +200,28 @@ fn logs_that_filled_the_disk_open_within_the_reserve_after_a_power_cut() {
     }
 }
 
+/// Otherwise no partition would be left whose records can be deleted.
+#[test]
+fn logs_that_have_spent_the_reserve_stay_online_in_further_restarts_on_the_full_disk() {
+    let disk = disk_after(8);
+    disk.power_cut(0);
+    simulate(&disk, fill_with_reserve(&disk, FILE_BYTES));
+    let online = [1, 2, 3].map(|restart| {
+        let online = simulate(&disk, async {
+            let (manager, logs, _) = recover(&TailCache::new(32 << 20)).await;
+            start_journal(&manager).await;
+            for log in &logs {
+                append_until_rejected(log).await;
+            }
+            fs::sync_file_system(Path::new("/d")).await.unwrap();
+            logs.len()
+        });
+        disk.power_cut(restart);
+        online
+    });
+    assert!((1..LOGS).contains(&online[0]) && online.is_sorted(), "{online:?}");
+}
+
 #[test]
 fn busy_log_on_a_full_disk_leaves_the_journal_to_others_and_uses_it_again_once_there_is_space() {
     let disk = Disk::default();

@@ -179,7 +179,8 @@ pub(super) fn checks(responses: &Responses) -> [Check; 3] {
     let of_scrubs = |check: Check| {
         check.unless(Outcome::Skipped, unscrubbed.clone()).unless_unknown(scrubs_unknown.clone())
     };
-    let space = "free twice the reserve, or replace the disk; see `weir cluster directories`";
+    let space =
+        "free space until the check passes, or replace the disk; see `weir cluster directories`";
     let repair = "if this lasts, no intact copy was found; stop the broker and run `weir repair`";
     [
         Check::of("log-directories", &faulty, format!("{dirs} online and not full"), space)
