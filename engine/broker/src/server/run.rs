@@ -451,7 +451,7 @@ async fn join(
 
 /// Stops all shards. Returns whether all data is durable, and the log directories.
 async fn shut_down(shard: &Rc<Shard>, dirs: Vec<DataDir>) -> Result<(bool, Vec<DataDir>), String> {
-    let mut clean = true;
+    let (mut clean, mut memories) = (true, Vec::new());
     if shard.node.is_in_cluster()
         && let Err(why) = checkpoint::write(shard).await
     {
@@ -460,9 +460,17 @@ async fn shut_down(shard: &Rc<Shard>, dirs: Vec<DataDir>) -> Result<(bool, Vec<D
     // A change of the catalog that is in progress finishes before the shards stop.
     shard.catalogue().turns.take(()).wait().await;
     for to in 1..shard.mailbox.shards() {
-        clean &= shard.call(to, |shard| async move { stop(&shard).await }).await;
+        let stop =
+            |shard: Rc<Shard>| async move { (stop(&shard).await, shard.logs.shared_memory()) };
+        let (is_closed, memory) = shard.call(to, stop).await;
+        clean &= is_closed;
+        memories.extend(memory);
     }
     clean &= stop(shard).await;
+    // After an unclean shutdown, the next start takes any missing file for a loss of records.
+    if clean {
+        memories.into_iter().chain(shard.logs.shared_memory()).for_each(|memory| memory.remove());
+    }
     if clean && shard.node.is_in_cluster() {
         crate::cluster::registration::note_clean_stop(shard).await?;
     }
@@ -801,9 +809,6 @@ async fn stop(shard: &Rc<Shard>) -> bool {
     // This lets the acceptor close the connections first.
     timer::next_turn().await;
     let clean = shard.close_all().await;
-    if clean {
-        shard.logs.end();
-    }
     shard.phase.stopped.set(true);
     shard.phase.changed.notify();
     clean

@@ -25,6 +25,7 @@ use crate::log::open::Recovered;
 use crate::log::tail_cache::TailCache;
 use crate::write_policy::SharedPolicy;
 use model::{DirectoryId, LogSettings, Offset, TopicPartition};
+use runtime::lasting::TailMemory;
 use runtime::{fs, timer};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -218,10 +219,10 @@ impl LogManager {
         self.homes.first().is_some_and(|home| home.cache.lasts())
     }
 
-    /// Removes the shared-memory tail cache, so that the next process finds nothing in it. All logs
-    /// must be closed.
-    pub fn end(&self) {
-        self.homes.iter().take(1).for_each(|home| home.cache.end());
+    /// The shared-memory file of the tail cache, which a clean shutdown removes.
+    #[must_use]
+    pub fn shared_memory(&self) -> Option<Arc<TailMemory>> {
+        self.homes.first()?.cache.shared_memory()
     }
 
     /// The shard's view of each log directory.

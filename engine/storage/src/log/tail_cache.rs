@@ -230,10 +230,9 @@ impl TailCache {
         self.deleted_holders.set(self.deleted_holders.get() + 1);
     }
 
-    /// Removes the shared-memory file, so that the next process finds nothing. All logs must be
-    /// closed.
-    pub fn end(&self) {
-        self.lasting.iter().for_each(|memory| memory.remove());
+    /// The shared-memory file of the cache, if it has one.
+    pub(crate) fn shared_memory(&self) -> Option<Arc<TailMemory>> {
+        self.lasting.clone()
     }
 
     /// Whether the cache is in shared memory that the next process would find.

@@ -1,6 +1,8 @@
 //! A node of a cluster stays operable on a full disk, and preallocation does not fill one.
 
-use crate::common::{BrokerExt, Mounted, batch, fetch_all, serve, small_broker, temporary};
+use crate::common::{
+    BrokerExt, Mounted, batch, default_broker, fetch_all, serve, small_broker, temporary,
+};
 use crate::produce_consume::{Running, text};
 use crate::tiered_broker::files;
 use model::ErrorCode;
@@ -170,4 +172,22 @@ fn many_small_partitions_take_little_more_space_than_their_records() {
     eventually("the records are in their segments", || sizes() >= written);
     assert!(sizes() <= 3 * written, "{} bytes hold {written} bytes of records", sizes());
     assert!(broker.metrics().contains("weir_directory_preallocated_bytes{"));
+}
+
+#[test]
+#[ignore = "needs root and mkfs.ext4: cargo xtask check"]
+fn shutdown_that_only_one_shard_fails_to_complete_is_not_reported_as_a_loss() {
+    let (disk, _image) = Mounted::image("mkfs.ext4", &["-q", "-m0"], 64 << 20);
+    let flags = ["--weir.shards=2", "--weir.tail.shared=/dev/shm"];
+    let mut broker = default_broker(&flags).log_dirs(disk.0.path().join("data")).start();
+    let mut client = broker.client();
+    client.create("t", 1);
+    assert_eq!(client.produce("t", -1, &batch(1, 100)), Some((0, 0)));
+    fill(disk.0.path());
+    broker.terminate().unwrap();
+    assert!(broker.log().contains("The shutdown was unclean"), "{}", broker.log());
+    std::fs::remove_file(disk.0.path().join("ballast")).unwrap();
+    broker.restart();
+    let log = broker.stop();
+    assert!(!log.contains("may be lost"), "{log}");
 }
