@@ -68,6 +68,13 @@ pub(crate) async fn start(shard: &Rc<Shard>) {
 
 impl Scrubber {
     async fn run(mut self) {
+        // Files can get lost while the broker is stopped, and the next pass may be days away.
+        for id in self.replicas() {
+            let mut pass = Some(Scrub::of_segment_ends());
+            while let Some(rest) = pass.filter(|rest| rest.next_offset().is_some()) {
+                pass = self.step(id, rest).await;
+            }
+        }
         while !self.shard.is_stopping() {
             self.recheck_if_due().await;
             let since_ms = clock::unix_ms().saturating_sub(self.state.started_ms);
@@ -138,13 +145,20 @@ impl Scrubber {
             if clock::now() >= self.stored_at + STORE_INTERVAL {
                 self.store().await;
             }
-            self.recheck_if_due().await;
-            let Some((rest, found)) = self.reader.step(id, pass).await else { return };
-            for corruption in found {
-                self.on_found(id, corruption.offsets).await;
-            }
+            let Some(rest) = self.step(id, pass).await else { return };
             pass = rest;
         }
+    }
+
+    /// Verifies the next part of a replica, and records what it finds. Returns `None` if the replica
+    /// cannot be read now.
+    async fn step(&mut self, id: TopicPartition, pass: Scrub) -> Option<Scrub> {
+        self.recheck_if_due().await;
+        let (rest, found) = self.reader.step(id, pass).await?;
+        for corruption in found {
+            self.on_found(id, corruption.offsets).await;
+        }
+        Some(rest)
     }
 
     /// Records a corrupt range if a second read confirms it, and starts its repair.

@@ -16,8 +16,8 @@ use crate::directory::topic_changes::CatalogStore;
 use crate::directory::upgrade::Upgrade;
 use crate::journal::known::KnownJournals;
 use crate::journal::replay::{PartitionNotes, Replay, replay_within};
+use crate::log::examination::Examination;
 use crate::log::left_tails::LeftTails;
-use crate::log::side_files::START_FILE;
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::{BrokerId, DirectoryId, TopicId, TopicPartition};
 use runtime::{fs, timer};
@@ -272,13 +272,9 @@ pub async fn examine_journals(path: &Path, known: &KnownJournals) -> Result<(), 
     replay.lost.map_or(Ok(()), Err)?;
     for (id, notes) in &replay.partitions {
         let path = path.join("partitions").join(id.to_string());
-        let is_replayed = notes.is_deferred || !notes.appends.is_empty();
-        let needs_segment = !is_replayed && notes.durable() > notes.log_start.unwrap_or_default();
-        let is_of_log = |name: &String| name.ends_with(".log") || name == START_FILE;
-        // `examine` reports a partition without a directory.
-        if needs_segment && fs::list(&path).is_ok_and(|names| !names.iter().any(is_of_log)) {
-            let what = "every segment of a partition with acknowledged records is missing";
-            return Err(StorageError::Corrupt { path, position: 0, what });
+        // The journal's records may create a segment. `examine` reports a missing directory.
+        if !notes.is_deferred && notes.appends.is_empty() && fs::list(&path).is_ok() {
+            Examination::of(&path, notes).await?.missing.map_or(Ok(()), Err)?;
         }
     }
     Ok(())

@@ -39,14 +39,15 @@ pub(crate) fn deleted_all(
     })
 }
 
-/// Adds the first and the last segment to `bases` if they have no file. Returns the base offset of
-/// one that must have a file, with a description.
+/// Adds the first and the last segment to `bases` if they have no file. Returns an error if one
+/// of them must have a file.
 pub(crate) fn complete(
+    dir: &Path,
     files: &SegmentFiles,
     notes: &PartitionNotes,
     log_start: Option<Offset>,
     bases: &mut Vec<Offset>,
-) -> Option<(Offset, &'static str)> {
+) -> Option<StorageError> {
     let (synced, mut missing) = (notes.synced.unwrap_or_default(), None);
     if bases.last().is_none_or(|last| *last < synced.segment) {
         // An empty segment gets its file with its first write.
@@ -67,7 +68,8 @@ pub(crate) fn complete(
             Some((begins_at, "the first segment is missing, and its records were not deleted"));
     }
     assert!(bases.is_sorted() && !bases.is_empty(), "a log has ascending segments");
-    missing
+    let (base, what) = missing?;
+    Some(StorageError::Corrupt { path: LogSegment::new(base).log_path(dir), position: 0, what })
 }
 
 /// What follows the last valid batch of the active segment.
@@ -108,6 +110,8 @@ pub(crate) struct Examination {
     pub(crate) segments: Vec<LogSegment>,
     pub(crate) log_start: Offset,
     epochs: LeaderEpochs,
+    /// The error with which a start would fail because the first or the last segment has no file.
+    pub(crate) missing: Option<StorageError>,
 }
 
 impl Examination {
@@ -125,7 +129,7 @@ impl Examination {
         bases.retain(|base| notes.pending_truncation.is_none_or(|to| *base <= to.segment));
         bases.extend(notes.pending_appends(&bases).next().map(|append| append.at.segment));
         let log_start = notes.log_start.max(start);
-        complete(&files, &notes, log_start, &mut bases);
+        let missing = complete(dir, &files, &notes, log_start, &mut bases);
         let ends =
             Vec::from_iter(bases.iter().filter_map(|base| Some(files.compacted_at(*base)?.end)));
         bases.extend(ends);
@@ -136,7 +140,7 @@ impl Examination {
         let epochs = fs::read(&dir.join(EPOCHS_FILE)).await.unwrap_or_default();
         let epochs = LeaderEpochs::decode(&epochs).unwrap_or_default();
         let segments = bases.iter().map(|base| LogSegment::of(&files, *base)).collect();
-        Ok(Self { dir: dir.to_owned(), notes, segments, log_start, epochs })
+        Ok(Self { dir: dir.to_owned(), notes, segments, log_start, epochs, missing })
     }
 
     /// The examination of a segment file that is outside its log.
@@ -144,7 +148,8 @@ impl Examination {
         let notes = PartitionNotes { was_closed: true, ..PartitionNotes::default() };
         let (log_start, next) = (segment.base, segment.compacted.map(|it| LogSegment::new(it.end)));
         let segments = [segment].into_iter().chain(next).collect();
-        Self { dir: dir.to_owned(), notes, segments, log_start, epochs: LeaderEpochs::default() }
+        let epochs = LeaderEpochs::default();
+        Self { dir: dir.to_owned(), notes, segments, log_start, epochs, missing: None }
     }
 
     /// Starts to examine one segment. The active one includes the bytes that the journal has for it.

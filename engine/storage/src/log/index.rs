@@ -5,6 +5,7 @@ use model::crc32c;
 use model::limits::INDEX_INTERVAL_BYTES;
 use model::{Offset, RecordBatch};
 use std::collections::VecDeque;
+use std::ops::Range;
 
 const MAGIC: &[u8; 8] = b"WEIRIDX1";
 const HEADER_BYTES: usize = 20;
@@ -26,6 +27,25 @@ pub struct IndexEntry {
     pub max_timestamp_before: i64,
     /// The CRC-32C of the batch headers from the previous entry up to, and excluding, this batch.
     pub header_chain: u32,
+}
+
+impl IndexEntry {
+    /// Decodes one entry of an index file. Returns `None` for any other number of bytes.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let bytes: &[u8; ENTRY_BYTES] = bytes.try_into().ok()?;
+        Some(Self {
+            relative_offset: u32::from_be_bytes(bytes[..4].try_into().expect("4 bytes")),
+            position: u32::from_be_bytes(bytes[4..8].try_into().expect("4 bytes")),
+            max_timestamp_before: i64::from_be_bytes(bytes[8..16].try_into().expect("8 bytes")),
+            header_chain: u32::from_be_bytes(bytes[16..20].try_into().expect("4 bytes")),
+        })
+    }
+}
+
+/// The bytes of the last entry in an index file of this length. The range is empty without one.
+pub(crate) fn last_entry_in(file_bytes: u32) -> Range<u32> {
+    let end = file_bytes.saturating_sub(size_of::<u32>() as u32);
+    if end < (HEADER_BYTES + ENTRY_BYTES) as u32 { 0..0 } else { end - ENTRY_BYTES as u32..end }
 }
 
 /// The index of one segment. Invariant: entries ascend in offset, position and timestamp.
@@ -197,14 +217,9 @@ impl SegmentIndex {
         if !whole || length > log_bytes || entries.len() != count.checked_mul(ENTRY_BYTES)? {
             return None;
         }
-        let entry = |bytes: &[u8]| IndexEntry {
-            relative_offset: u32::from_be_bytes(bytes[..4].try_into().expect("4 bytes")),
-            position: u32::from_be_bytes(bytes[4..8].try_into().expect("4 bytes")),
-            max_timestamp_before: i64::from_be_bytes(bytes[8..16].try_into().expect("8 bytes")),
-            header_chain: u32::from_be_bytes(bytes[16..20].try_into().expect("4 bytes")),
-        };
         let may_have_empty_batch = count > 1 && entries[20..24] != NO_EMPTY_BATCH.to_be_bytes();
-        let entries: Vec<_> = entries.chunks_exact(ENTRY_BYTES).map(entry).collect();
+        let entries: Vec<_> =
+            entries.chunks_exact(ENTRY_BYTES).filter_map(IndexEntry::decode).collect();
         // Even with a valid checksum, reject entries that do not ascend or that point past the log.
         let ascend = |pair: &[IndexEntry]| {
             pair[0].position < pair[1].position && pair[0].relative_offset < pair[1].relative_offset

@@ -31,6 +31,7 @@ pub mod refill;
 pub(crate) mod scanner;
 pub mod scrub;
 pub(crate) mod segment;
+mod segment_end;
 pub(crate) mod segment_files;
 mod segment_write;
 mod side_file_io;

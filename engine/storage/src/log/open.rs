@@ -94,10 +94,7 @@ impl Log {
         if let Some(damage) = &notes.corruption {
             return Err(damage.clone());
         }
-        if let Some((base, what)) = complete(&files, notes, log_start, &mut bases) {
-            let path = LogSegment::new(base).log_path(&dir);
-            return Err(StorageError::Corrupt { path, position: 0, what });
-        }
+        complete(&dir, &files, notes, log_start, &mut bases).map_or(Ok(()), Err)?;
         remove_deleted(&dir, log_start, &files, &mut bases)?;
         let mut segments = segments_of(home, &dir, &files, &bases)?;
         let epochs_path = dir.join("epochs");

@@ -29,6 +29,7 @@ pub struct Scrub {
     /// The offsets that remain to be checked.
     offsets: Range<Offset>,
     segment: Option<(Identity, Box<Scanner>, Option<Window>)>,
+    is_of_segment_ends: bool,
 }
 
 /// The result of one step of the scrubber, which checks a part of a log for corruption.
@@ -48,7 +49,14 @@ impl Scrub {
     /// the check starts.
     #[must_use]
     pub fn new(offsets: Range<Offset>) -> Self {
-        Self { offsets, segment: None }
+        Self { offsets, segment: None, is_of_segment_ends: false }
+    }
+
+    /// Creates the state for a check that reads only the end of each closed segment. It finds the
+    /// segments that are missing or too short.
+    #[must_use]
+    pub fn of_segment_ends() -> Self {
+        Self { is_of_segment_ends: true, ..Self::new(Offset::ZERO..Offset(i64::MAX)) }
     }
 
     /// The next offset to check, from which a new `Scrub` can resume, or `None` if the check is
@@ -72,7 +80,7 @@ impl Log {
     /// # Errors
     /// The log is offline, or the error is transient and the call can be repeated.
     pub async fn scrub(&self, pass: &mut Scrub) -> Result<ScrubStep, StorageError> {
-        if pass.segment.is_none() && self.is_behind() {
+        if pass.segment.is_none() && !pass.is_of_segment_ends && self.is_behind() {
             // The journal may hold the only copy of an idle partition's last records.
             let _ = self.sync_segments().await;
         }
@@ -83,13 +91,36 @@ impl Log {
         let (index, identity) = {
             let state = self.state.borrow();
             let Range { start, end } = pass.offsets;
-            pass.offsets = start.max(state.log_start)..end.min(state.positions.written().offset);
+            let written = state.positions.written();
+            let last = match pass.is_of_segment_ends {
+                true => state.segments[written.segment].base,
+                false => written.offset,
+            };
+            pass.offsets = start.max(state.log_start)..end.min(last);
             let index = state.segment_of(pass.offsets.start);
             (index, state.identity(index))
         };
         if pass.offsets.is_empty() {
             return Ok(step);
         }
+        if pass.is_of_segment_ends && pass.segment.is_none() {
+            let next_base = self.state.borrow().segments[index + 1].base;
+            let (sound_below, bytes) = self.follow_to_end(index).await?;
+            (pass.offsets.start, step.bytes) = (pass.offsets.start.max(sound_below), bytes);
+            if sound_below == next_base {
+                return Ok(step);
+            }
+        }
+        Box::pin(self.scan_step(pass, (index, identity), step)).await
+    }
+
+    /// Verifies the next batches of the segment at `index`, which the caller keeps from changing.
+    async fn scan_step(
+        &self,
+        pass: &mut Scrub,
+        (index, identity): (usize, Identity),
+        mut step: ScrubStep,
+    ) -> Result<ScrubStep, StorageError> {
         let (mut scanner, window) = match pass.segment.take().filter(|known| known.0 == identity) {
             Some((_, scanner, window)) => (scanner, window),
             None => (Box::new(self.scanner(index, pass.offsets.start).await), None),
@@ -123,7 +154,7 @@ impl Log {
             return Err(StorageError::Offline);
         }
         let window = source.window.take();
-        step.bytes = source.bytes_read;
+        step.bytes += source.bytes_read;
         drop((source, permit));
         pass.offsets.start = pass.offsets.start.max(scanner.offsets.start);
         if scanner.offsets.is_empty() || pass.offsets.is_empty() {

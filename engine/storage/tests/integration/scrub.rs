@@ -3,6 +3,7 @@
 
 use crate::space::{append, batch, flush_all, partition, simulate, start};
 use model::{LogSettings, Offset, RecordBatch};
+use runtime::file::File;
 use runtime::fs;
 use runtime::random::Random;
 use runtime::simulated::Disk;
@@ -97,11 +98,12 @@ fn scrubber_rewrites_a_corrupt_index_and_reports_missing_or_unreadable_segment_b
 
 #[test]
 fn scrubber_reports_no_corruption_if_the_log_is_truncated_deleted_or_appended_meanwhile() {
-    for seed in 0..30 {
+    for seed in 0..45 {
         simulate(&Disk::default(), async {
             let mut random = Random::new(seed);
             let log = log_of((0..30).map(|n| 1 + n * 7_000)).await;
-            let mut pass = Scrub::new(Offset::ZERO..Offset(i64::MAX));
+            let all = Offset::ZERO..Offset(i64::MAX);
+            let mut pass = if seed < 30 { Scrub::new(all) } else { Scrub::of_segment_ends() };
             while let Some(at) = pass.next_offset() {
                 let step = log.scrub(&mut pass).await.unwrap();
                 assert!(step.corruptions.is_empty() && step.replaced_index.is_none(), "{step:?}");
@@ -116,6 +118,36 @@ fn scrubber_reports_no_corruption_if_the_log_is_truncated_deleted_or_appended_me
                     flush_all(&log, true).await;
                 }
             }
+        });
+    }
+}
+
+/// Returns the corrupt offset ranges at the ends of the closed segments, and the bytes read.
+async fn scrub_ends(log: &Log) -> (Vec<Range<i64>>, usize) {
+    let (mut pass, mut found) = (Scrub::of_segment_ends(), (Vec::new(), 0));
+    while pass.next_offset().is_some() {
+        let step = log.scrub(&mut pass).await.unwrap();
+        found.0.extend(step.corruptions.iter().map(|one| one.offsets.start.0..one.offsets.end.0));
+        found.1 += step.bytes;
+    }
+    found
+}
+
+#[test]
+fn check_of_segment_ends_reads_little_and_finds_a_short_or_missing_segment() {
+    for (bytes, per_segment) in [(100_000, 6), (9_000, 77)] {
+        simulate(&Disk::default(), async {
+            let log = log_of(vec![bytes; 3 * per_segment as usize + 1]).await;
+            let (found, read) = scrub_ends(&log).await;
+            assert!(found.is_empty() && (1..3 * 40 * 1024).contains(&read), "{found:?}, {read}");
+            let file = File::create(&first_segment("log"), false).await.unwrap();
+            file.set_len(per_segment as u64 * batch(&vec![0; bytes]).len() as u64 - 1).unwrap();
+            let last = per_segment - 1..per_segment;
+            assert_eq!(scrub_ends(&log).await.0, std::slice::from_ref(&last));
+            fs::remove_file(&first_segment("idx")).unwrap();
+            assert_eq!(scrub_ends(&log).await.0, [last]);
+            fs::remove_file(&first_segment("log")).unwrap();
+            assert_eq!(scrub_ends(&log).await.0, [Range { start: 0, end: per_segment }]);
         });
     }
 }

@@ -5,6 +5,7 @@ use crate::common::start_broker;
 use crate::console::fixture::Console;
 use crate::produce_consume::{Running, failure, numbers, remarks, text};
 use crate::three_nodes::three_nodes;
+use crate::tiered_broker::files;
 use testkit::{Broker, eventually, free_address};
 
 /// The nodes, and the bootstrap servers that reach them.
@@ -12,11 +13,12 @@ type Site = (Vec<Broker>, String);
 /// A name, the set-up, and the health check that must find its fault, which is empty without one.
 type Case = (&'static str, fn() -> Site, &'static str);
 
-const CASES: [Case; 8] = [
+const CASES: [Case; 9] = [
     ("a sound standalone broker", standalone, ""),
     ("a sound cluster", cluster, ""),
     ("a lost partition", || lose_partitions(standalone(), 0), "offline-partitions"),
     ("a lost sole replica of another node", lost_sole_replica, "offline-partitions"),
+    ("a lost segment between two others", lost_segment, "corrupt-records"),
     ("two clusters", two_clusters, "cluster-ids"),
     ("a stopped node", || stop(cluster(), &[2]), "fenced-brokers"),
     ("a restart that has stopped writes", stopped_writes, "under-min-isr-partitions"),
@@ -48,13 +50,43 @@ fn lose_partitions((mut nodes, servers): Site, index: usize) -> Site {
     for partition in std::fs::read_dir(node.data().join("partitions")).unwrap() {
         std::fs::remove_dir_all(partition.unwrap().path()).unwrap();
     }
+    assert_doctor_fails(node, "in no log directory");
+    node.restart();
+    (nodes, servers)
+}
+
+fn assert_doctor_fails(node: &Broker, cause: &str) {
     let doctor = Broker::in_directory(crate::common::WEIR, node.home()).subcommand("doctor");
     let doctor = doctor.log_dirs(node.data()).args(&node.args).args(["--timeout=60s"]);
     let code = doctor.command().unwrap().status().unwrap().code();
-    let is_found = |line: &str| line.starts_with("fail") && line.contains("in no log directory");
+    let is_found = |line: &str| line.starts_with("fail") && line.contains(cause);
     assert!(code == Some(1) && doctor.stdout().lines().any(is_found), "{}", doctor.stdout());
-    node.restart();
-    (nodes, servers)
+}
+
+/// Also checks that `weir doctor` finds the loss of the first and of the last segment.
+fn lost_segment() -> Site {
+    let mut broker = start_broker(&["--listeners", &free_address()]);
+    text(&broker.address, "topic create t -p 1 -c segment.bytes=1048576", "");
+    for _ in 0..3 {
+        text(&broker.address, "produce t", &"x".repeat(600_000));
+    }
+    broker.stop();
+    let mut segments = files(&broker.data().join("partitions"));
+    segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+    segments.sort();
+    let ([first, middle, last], aside) = (&segments[..], broker.home().join("aside")) else {
+        panic!("{segments:?}");
+    };
+    for segment in [first, last] {
+        std::fs::rename(segment, &aside).unwrap();
+        assert_doctor_fails(&broker, "is missing");
+        std::fs::rename(&aside, segment).unwrap();
+    }
+    std::fs::remove_file(middle).unwrap();
+    std::fs::remove_file(middle.with_extension("idx")).unwrap();
+    broker.restart();
+    let servers = broker.address.clone();
+    (vec![broker], servers)
 }
 
 fn lost_sole_replica() -> Site {
@@ -126,7 +158,7 @@ pub(crate) fn assert_verdicts_agree(servers: &str, flags: &str, check: &str) {
 #[test]
 #[ignore = "slow: cargo xtask check"]
 fn health_restart_check_doctor_and_console_agree_on_every_set_up() {
-    for cases in CASES.chunks(4) {
+    for cases in CASES.chunks(5) {
         std::thread::scope(|scope| {
             for (name, set_up, check) in cases {
                 let run = move || {

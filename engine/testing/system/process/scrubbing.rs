@@ -155,7 +155,8 @@ fn scrubber_repairs_a_corrupt_local_segment_from_the_object_store() {
 #[ignore = "uses real time: cargo xtask check"]
 fn scrub_pass_resumes_where_it_stopped_after_a_broker_restart() {
     let mut broker = TieredBroker::start(|_| "weir.scrub.interval.ms=0".to_owned());
-    broker.create("t", "segment.bytes=8192").unwrap();
+    // Each start also reads the ends of the closed segments, which must be a small part of them.
+    broker.create("t", "segment.bytes=600000").unwrap();
     broker.write(600);
     let stored = (broker.written.len() * 200) as f64;
     let state = broker.dir.path().join("data/scrub");

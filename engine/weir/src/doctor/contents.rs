@@ -78,7 +78,9 @@ async fn describe(config: &Config, dir: &Path, holder: Option<u32>) -> Check {
     let name = dir.display();
     let value = match (DataDir::examine(dir, config.node_id).await, holder) {
         (Err(why), _) => return failure(&why.to_string()),
-        (Ok(_), Some(pid)) => format!("{name}: in use by the running broker (process {pid})"),
+        (Ok(_), Some(pid)) => format!(
+            "{name}: in use by the running broker (process {pid}), whose partitions -b checks"
+        ),
         (Ok(None), None) => format!("{name}: no data yet"),
         (Ok(Some(found)), None) => {
             format!("{name}: data of node {} in format {}", found.node_id, found.format_version)

@@ -1,12 +1,13 @@
 //! Finds the partitions that clients cannot use during a restart, however long it waits for the
 //! replicas to catch up.
 
+use super::disk_checks::Responses;
 use super::evidence::Reasons;
 use super::known::{effective_min_isr, min_isr_by_topic};
 use crate::offsets::Partition;
 use client::Cluster;
-use std::collections::BTreeMap;
-use wire::messages::MetadataPartition;
+use std::collections::{BTreeMap, BTreeSet};
+use wire::messages::{DescribeLogDirsResponse, MetadataPartition};
 
 type Partitions = BTreeMap<Partition, MetadataPartition>;
 
@@ -23,6 +24,17 @@ fn by_topic<'a>(partitions: impl Iterator<Item = &'a Partition>, effect: &str) -
 pub(super) fn offline(all: &Partitions) -> Reasons {
     let offline = all.iter().filter(|(_, one)| one.leader_id < 0).map(|(id, _)| id);
     by_topic(offline, "had no leader; see `weir cluster partitions --offline`")
+}
+
+/// The replicas in which a broker has found corrupt or missing records. The ISR still lists them.
+pub(super) fn corrupt(disks: &Responses) -> Reasons {
+    let of_broker = |(id, response): (&i32, &Result<DescribeLogDirsResponse, String>)| {
+        let found = response.iter().flat_map(|response| &response.corrupt);
+        let found = BTreeSet::from_iter(found.map(|one| (one.topic.clone(), one.partition_index)));
+        let effect = format!("had corrupt records on broker {id}; see `weir cluster health`");
+        by_topic(found.iter(), &effect)
+    };
+    disks.iter().flat_map(of_broker).collect()
 }
 
 /// The partitions that the restart of `node` takes offline or below `min.insync.replicas`, even if

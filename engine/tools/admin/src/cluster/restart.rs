@@ -149,7 +149,7 @@ pub(crate) struct RestartCheck {
     /// Wait until the restart is safe
     #[arg(long)]
     wait: bool,
-    /// Pass although partitions are offline, or would be offline or reject writes during the restart
+    /// Pass although partitions are offline or corrupt, or would be offline or reject writes during the restart
     #[arg(long)]
     allow_downtime: bool,
 }
@@ -158,7 +158,7 @@ pub(crate) struct RestartCheck {
 struct Findings {
     /// The reasons that no flag overrides.
     dangers: Reasons,
-    /// The partitions that are offline already, which may be temporary.
+    /// The partitions that are offline or corrupt already, which may be temporary.
     offline: Reasons,
     /// The outages that the restart would cause, which no wait removes.
     interruptions: Reasons,
@@ -211,7 +211,8 @@ async fn examine(cluster: &mut Cluster, node: i32) -> Result<Findings, String> {
             "the quorum has no majority during the restart, so changes of metadata wait for it";
         remarks.extend(needs_node.then(|| frozen.to_owned()));
     }
-    Ok(Findings { dangers, offline: interruptions::offline(&all), interruptions, remarks })
+    let offline = [interruptions::offline(&all), interruptions::corrupt(&evidence.disks)].concat();
+    Ok(Findings { dangers, offline, interruptions, remarks })
 }
 
 impl RestartCheck {
