@@ -152,6 +152,21 @@ fn consume_fails_if_records_are_deleted_before_it_reads_them() {
 }
 
 #[test]
+fn consume_that_is_refused_for_one_partition_prints_and_commits_nothing_of_the_others() {
+    let broker = start_broker(&["--group.initial.rebalance.delay.ms=0"]);
+    let at = &broker.address;
+    text(at, "topic create t -p 3", "");
+    for partition in 0..3 {
+        text(at, &format!("produce t -p {partition}"), "a\nb\nc\n");
+    }
+    text(at, "group reset-offsets g -t t --to-offset 1 --execute", "");
+    text(at, "topic delete-records t -p 1 -o 2", "");
+    let refused = Running::start(at, "consume t -g g").finish(b"");
+    assert!(refused.status.code() == Some(1) && refused.stdout.is_empty(), "{refused:?}");
+    assert_eq!(text(at, "consume t -g g --yes", "").lines().count(), 5);
+}
+
+#[test]
 fn client_property_is_obeyed_or_refused_and_a_file_may_have_those_of_applications() {
     let (broker, _open) = with_each_outcome();
     let (at, home) = (&broker.address, temporary());

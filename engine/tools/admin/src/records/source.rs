@@ -6,6 +6,7 @@ use crate::confirm::Question;
 use crate::view::remark;
 use client::{OffsetSpec, PartitionRecords, ReadOptions, Settings, TopicReader};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 
 /// An offset for each partition.
@@ -79,6 +80,18 @@ impl Source {
             }
         }
         starts.extend(&committed);
+        if !committed.is_empty() || self.flags.offset.is_some_and(|offset| offset >= 0) {
+            // A refusal must come before any partition is printed and committed.
+            let mut risks = Vec::new();
+            for (partition, first) in self.reader.offsets(partitions, OffsetSpec::Earliest).await? {
+                let Some(start) = starts.get_mut(&partition).filter(|start| **start < first) else {
+                    continue;
+                };
+                risks.push(self.deleted(partition, *start..first));
+                *start = first;
+            }
+            self.confirm(&risks)?;
+        }
         self.assign(starts).await?;
         self.committed = committed;
         Ok(())
@@ -156,10 +169,7 @@ impl Source {
         let finds_nothing = self.flags.offset == Some(offset) && !self.is_following;
         let beyond = format!("offset {offset} is beyond the end {end} of {name}");
         let risk = if offset < start {
-            Some(format!(
-                "the offsets {offset} to {} of {name} were deleted before they were read",
-                start - 1
-            ))
+            Some(self.deleted(partition, offset..start))
         } else if is_first_fetch && (restarts || finds_nothing) {
             remark(&format!("{beyond}; the command continues at {next}"));
             None
@@ -168,10 +178,20 @@ impl Source {
                 "{beyond}, whose log may have been truncated; the next offset would be {next}"
             ))
         };
-        let if_refused = "the output is incomplete";
-        Question { if_refused, ..Question::new(self.flags.confirmation.yes) }
-            .ask(risk.as_slice())?;
+        self.confirm(risk.as_slice())?;
         self.assign(Offsets::from([(partition, next)])).await
+    }
+
+    fn deleted(&self, partition: i32, Range { start, end }: Range<i64>) -> String {
+        let (topic, last) = (&self.topic, end - 1);
+        format!(
+            "the offsets {start} to {last} of {topic}-{partition} were deleted before they were read"
+        )
+    }
+
+    fn confirm(&self, risks: &[String]) -> Result<(), String> {
+        let if_refused = "the output is incomplete";
+        Question { if_refused, ..Question::new(self.flags.confirmation.yes) }.ask(risks)
     }
 
     /// Assigns the partitions that were added to the topic.
