@@ -54,6 +54,7 @@ fn flags_environment_profiles_and_command_config_select_the_cluster_by_precedenc
 
     let of_b = format!("-X bootstrap.servers={}", b.address);
     assert!(lists(&format!("topic list {of_b} --profile a"), &[exported]).contains("in-b"));
+    assert!(run(&format!("topic list {of_b}, -b PLAINTEXT://{}", b.address)).contains("in-b"));
     let both = format!("topic list {of_b} -b {}", a.address);
     assert!(exits(1, &mut weir(&home, &both)).contains("different brokers"));
     assert!(exits(1, weir(&home, "profile use b").envs([exported])).contains("add --yes"));

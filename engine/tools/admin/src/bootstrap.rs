@@ -1,6 +1,7 @@
 //! Validates a list of bootstrap brokers.
 
 use model::text::redacted;
+use std::collections::BTreeSet;
 
 const DEFAULT_PORT: u16 = 9092;
 
@@ -16,6 +17,12 @@ pub(super) fn normalize(servers: &str) -> Result<String, String> {
         return Err(format!("{servers:?} is not a broker address; use HOST:PORT"));
     }
     Ok(addresses.join(","))
+}
+
+/// Whether two lists name the same addresses, in any order and spelling.
+pub(super) fn are_same(one: &str, other: &str) -> Result<bool, String> {
+    let (one, other) = (normalize(one)?.to_lowercase(), normalize(other)?.to_lowercase());
+    Ok(BTreeSet::from_iter(one.split(',')) == BTreeSet::from_iter(other.split(',')))
 }
 
 fn address_in(entry: &str) -> Result<String, String> {

@@ -119,9 +119,9 @@ impl Where {
         if names_brokers && of_properties.is_none() {
             return Err("-X: bootstrap.servers is empty; use HOST:PORT".to_owned());
         }
-        if names_brokers
-            && flags.bootstrap_server.is_some()
-            && flags.bootstrap_server != of_properties
+        let of_flag = flags.bootstrap_server.as_deref().filter(|_| names_brokers);
+        if let Some((one, other)) = of_flag.zip(of_properties.as_deref())
+            && !bootstrap::are_same(one, other)?
         {
             return Err(
                 "-X: bootstrap.servers and -b name different brokers; remove one".to_owned()
