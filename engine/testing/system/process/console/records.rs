@@ -75,7 +75,7 @@ fn export_has_committed_records_and_fails_unless_it_is_complete_or_may_be_partia
             client.end(5, id, producer, false);
         }
     }
-    let console = Console::start(&broker.address);
+    let console = Console::start_with(&broker.address, &["--timeout=2s"]);
     let page = console.until("/api/records?topic=t&limit=1", |body| {
         body["records"][0].is_object()
             && (1..=2).contains(&body["unstable_offsets"].as_i64().unwrap())
@@ -94,10 +94,21 @@ fn export_has_committed_records_and_fails_unless_it_is_complete_or_may_be_partia
     assert_eq!(export("&limit=20000"), (200, 10_001));
     text(&broker.address, "topic delete-records t -p 0 -o 5", "");
     text(&broker.address, "produce t", "hidden\n");
-    for (query, cause) in [("offset=2", "2 to 4 of partition 0"), ("from=start", "hides committed")]
-    {
-        let (status, _, body) = console.get(&format!("/api/export?topic=t&limit=20000&{query}"));
-        assert!(status == 502 && body.contains(cause), "{query}: {body:.300}");
-    }
+    let (status, _, body) = console.get("/api/export?topic=t&limit=20000&offset=2");
+    let causes = ["2 to 4 of partition 0", "hides committed"];
+    assert!(status == 502 && causes.iter().all(|cause| body.contains(cause)), "{body:.300}");
     assert_eq!(export("&limit=7"), (200, 7));
+}
+
+#[test]
+fn export_has_the_topics_and_partitions_that_are_newer_than_the_last_sample() {
+    let broker = start_broker(&[]);
+    let console = Console::start(&broker.address);
+    console.until("/api/cluster", |body| body["health"].is_string());
+    for (partition, change) in ["create t -p 1", "alter t -p 2"].iter().enumerate() {
+        text(&broker.address, &format!("topic {change}"), "");
+        text(&broker.address, &format!("produce t -p {partition}"), "new\n");
+        let (status, _, body) = console.get("/api/export?topic=t&from=start");
+        assert_eq!((status, body.lines().count()), (200, partition + 1), "{body}");
+    }
 }

@@ -17,7 +17,7 @@ mod restore_check;
 mod source;
 mod template;
 mod topic_identity;
-mod topic_lookup;
+pub(crate) mod topic_lookup;
 
 use crate::connection::Where;
 use clap::Subcommand;

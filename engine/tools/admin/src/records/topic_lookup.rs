@@ -14,7 +14,7 @@ const PROPAGATION_WAIT: Duration = Duration::from_millis(500);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The number of partitions of a topic, or `None` if the broker does not know the topic.
-pub(super) async fn partition_count(
+pub(crate) async fn partition_count(
     cluster: &mut Cluster,
     topic: &str,
 ) -> Result<Option<usize>, String> {

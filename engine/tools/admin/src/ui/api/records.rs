@@ -6,15 +6,17 @@ use super::topics;
 use crate::records::decoding::{DecodedRecord, ReadAhead};
 use crate::records::json::encode;
 use crate::records::open_transactions::{MARKER_GRACE, OpenTransactions};
+use crate::records::topic_lookup::partition_count;
 use crate::ui::cursor::Cursor;
 use crate::ui::filter::Filter;
 use crate::ui::http::{Failure, Request, Response, Status};
 use crate::ui::merge::Stop;
-use crate::ui::scan::{self, Gaps, Page, Query, Start};
+use crate::ui::scan::{self, Page, Query, Start};
 use crate::ui::selection::Selection;
 use crate::ui::state::Console;
+use client::Cluster;
 use deserializer::Deserializer;
-use runtime::{Slice, clock};
+use runtime::{Slice, clock, timer};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -54,6 +56,9 @@ const EXPORT: Limits = Limits {
 };
 /// The records of a page that remain after this time are shown as raw bytes.
 const DECODING_TIME: Duration = Duration::from_secs(5);
+/// An export waits this long for a sample that has all partitions of its topic.
+const SAMPLE_WAIT: Duration = Duration::from_secs(15);
+const SAMPLE_POLL: Duration = Duration::from_millis(50);
 
 /// What differs between the two routes.
 struct Limits {
@@ -115,14 +120,25 @@ fn outcome(stopped: Stop, is_faultless: bool) -> Stop {
 }
 
 pub(super) async fn export(console: &Console, request: &Request) -> Result<Response, Failure> {
-    let (query, mut errors) = parse(console, request, &EXPORT)?;
+    let _slot = ScanSlot::take(console)?;
+    until_sampled(console, request.required("topic")?).await.map_err(Failure::of_cluster)?;
+    let (mut query, mut errors) = parse(console, request, &EXPORT)?;
     let allows_partial = request.parameter("allow_partial").unwrap_or("false").parse::<bool>();
     let allows_partial = allows_partial
         .map_err(|_| Failure::bad_request("The parameter allow_partial is true or false."))?;
-    let _slot = ScanSlot::take(console)?;
-    let Page { merged, stopped, error, undecoded_reason, gaps, .. } = read(console, &query).await?;
-    errors
-        .extend(missed_records(console, &query, gaps, stopped).await.map_err(Failure::of_cluster)?);
+    let mut page = read(console, &query).await?;
+    let mut hidden = hidden_records(console, &query, &page).await?;
+    if hidden.is_some() {
+        // Only a transaction that hides records is worth a longer wait.
+        query.transaction_wait = 2 * console.settings.timeout();
+        page = read(console, &query).await?;
+        hidden = hidden_records(console, &query, &page).await?;
+    }
+    let Page { merged, stopped, error, undecoded_reason, gaps, .. } = page;
+    errors.extend(gaps.deleted.first_key_value().map(|(partition, Range { start, end })| {
+        format!("the offsets {start} to {} of partition {partition} were deleted", end - 1)
+    }));
+    errors.extend(hidden);
     errors
         .extend(error.into_iter().chain(undecoded_reason.filter(|_| merged.undecoded_records > 0)));
     let stopped = outcome(stopped, errors.is_empty());
@@ -146,25 +162,34 @@ pub(super) async fn export(console: &Console, request: &Request) -> Result<Respo
     Ok(response)
 }
 
-/// Names committed records that an export lacks because they were deleted, or follow an open
+/// Waits until the sample has all partitions of a topic that is new or has just grown.
+async fn until_sampled(console: &Console, topic: &str) -> Result<(), String> {
+    let mut cluster = Cluster::open_first(&console.servers(), &console.settings).await?;
+    let count = partition_count(&mut cluster, topic).await?.unwrap_or(0);
+    let sampled = || console.latest().topics.get(topic).map_or(0, |one| one.partitions.len());
+    let deadline = clock::now() + SAMPLE_WAIT;
+    while sampled() < count {
+        if clock::now() >= deadline {
+            return Err("The console has not sampled all partitions of the topic yet.".to_owned());
+        }
+        timer::sleep(SAMPLE_POLL).await;
+    }
+    Ok(())
+}
+
+/// Names a partition whose committed records an export lacks, because they follow an open
 /// transaction.
-async fn missed_records(
+async fn hidden_records(
     console: &Console,
     query: &Query,
-    gaps: Gaps,
-    stopped: Stop,
-) -> Result<Option<String>, String> {
-    if let Some((partition, Range { start, end })) = gaps.deleted.first_key_value() {
-        return Ok(Some(format!(
-            "the offsets {start} to {} of partition {partition} were deleted",
-            end - 1
-        )));
-    }
+    Page { gaps, stopped, .. }: &Page,
+) -> Result<Option<String>, Failure> {
     let reaches_end =
-        query.before.is_empty() && (stopped == Stop::End || query.start == Start::End);
+        query.before.is_empty() && (*stopped == Stop::End || query.start == Start::End);
     let mut open = OpenTransactions::new(&query.topic, &console.servers(), &console.settings);
-    for (partition, offsets) in gaps.unstable.into_iter().filter(|_| reaches_end) {
-        if open.may_hide_records(partition, offsets, i64::MAX).await? {
+    for (partition, offsets) in gaps.unstable.iter().filter(|_| reaches_end) {
+        let hides = open.may_hide_records(*partition, offsets.clone(), i64::MAX).await;
+        if hides.map_err(Failure::of_cluster)? {
             return Ok(Some(format!(
                 "an open transaction hides committed records of partition {partition}"
             )));
