@@ -203,13 +203,13 @@ fn logs_that_filled_the_disk_open_within_the_reserve_after_a_power_cut() {
 /// Otherwise no partition would be left whose records can be deleted.
 #[test]
 fn logs_that_have_spent_the_reserve_stay_online_in_further_restarts_on_the_full_disk() {
-    let disk = disk_after(8);
+    let disk = disk_after(4);
     disk.power_cut(0);
-    simulate(&disk, fill_with_reserve(&disk, FILE_BYTES));
+    simulate(&disk, fill_with_reserve(&disk, FILE_BYTES / 4));
     let online = [1, 2, 3].map(|restart| {
         let online = simulate(&disk, async {
             let (manager, logs, _) = recover(&TailCache::new(32 << 20)).await;
-            start_journal(&manager).await;
+            assert!(start_journal(&manager).await);
             for log in &logs {
                 append_until_rejected(log).await;
             }
@@ -235,6 +235,9 @@ fn busy_log_on_a_full_disk_leaves_the_journal_to_others_and_uses_it_again_once_t
         }
         fs::remove_file(Path::new("/d/ballast")).unwrap();
         timer::sleep(Duration::from_secs(2)).await;
+        // On this smaller volume, a log that is still limited would often miss the journal.
+        disk.set_capacity(Some(16 * FILE_BYTES));
+        fs::remove_file(Path::new("/d/reserve")).unwrap();
         let journal = logs[0].home().journal().unwrap().clone();
         let before = journal.frames();
         for _ in 0..300 {

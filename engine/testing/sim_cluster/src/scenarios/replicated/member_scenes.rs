@@ -658,14 +658,15 @@ fn batches_after_one_dropped_by_full_disk_get_the_same_error() {
 
 #[test]
 fn follower_joins_a_leader_whose_full_disk_dropped_appends_from_before_its_election() {
-    for elected_after_ms in [0, 2, 5, 10, 20, 40] {
+    // The election must fall between the follower's append and the failure of its flush.
+    for elected_after_ms in [0, 10, 20, 40, 80, 160] {
         let mut run = calm();
         run.world.kill(run.members[2].machine);
         run.world.run_for(Duration::from_secs(2));
         let disk = run.members[1].disk.clone();
-        disk.set_slowness(100);
+        disk.set_slowness(400);
         disk.set_capacity(Some(0));
-        let batch = batch_of(&[0; 600_000], None);
+        let batch = batch_of(&[0; 100_000], None);
         run.run_client(async move |mut leaders| leaders.produce(WIDE, 0, 1, &batch).await.unwrap());
         run.world.run_for(Duration::from_millis(elected_after_ms));
         run.model().elect(TopicId::from_random([1; 16]), BrokerId(2));
