@@ -515,7 +515,10 @@ fn first_file() -> std::path::PathBuf {
 /// Makes broker 1 lead a partition with a truncated closed segment. Also returns the original
 /// records.
 fn with_truncated_segment() -> (Run, Records) {
-    let mut run = calm();
+    let mut run = Run::new(0, false);
+    // The scrubber would repair the segment after the start, before a read finds it.
+    run.settings.push(("weir.scrub.interval.ms", "0".to_owned()));
+    let mut run = calmed(run);
     run.model().set(WIDE, "segment.bytes", "1024");
     run.world.run_for(Duration::from_millis(50));
     run.run_client(async |mut leaders| {
