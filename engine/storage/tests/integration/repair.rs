@@ -30,7 +30,7 @@ async fn repair_with(mode: Mode, aborts_undecided: bool) -> bool {
         aborts_undecided,
         mode,
         only: &[],
-        print: &|line| println!("{line}"),
+        print: &|line| println!("repair: {line}"),
         is_hidden: &|_, _| false,
         read_snapshot: |_| None,
         read_state_record: |_, _| None,
