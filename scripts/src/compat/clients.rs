@@ -67,7 +67,7 @@ fn installed(skipped: &mut Vec<String>) -> Vec<Client> {
         }
     }
     for (environment, name, programs) in [
-        (python::KAFKA_PYTHON_2_0, "kafka-python 2.0.2", &["programs_kafka_python.py"][..]),
+        (python::KAFKA_PYTHON_2_0, "kafka-python 2.0.3", &["programs_kafka_python.py"][..]),
         (
             python::KAFKA_PYTHON_2_3,
             "kafka-python 2.3.0",

@@ -17,8 +17,7 @@ use std::thread::sleep;
 use std::time::Duration;
 use testkit::{Command, free_address, try_eventually};
 
-/// A Debezium version that supports Java 17 and Connect 4.
-const DEBEZIUM: &str = "3.6.1.Final";
+const DEBEZIUM: &str = "3.7.1.Final";
 const WORKERS: [&str; 2] = ["first", "second"];
 /// The number of rounds in which the test writes to the source file and table. A worker or the
 /// broker is killed in some of the rounds.

@@ -22,7 +22,7 @@ pub(crate) fn build_witness(package: &str) -> Result<String, String> {
     let text = steps::read(&source)?;
     install::once(&home, &format!("{package}\n{text}"), || {
         steps::write(&home.join("witness.go"), &text)?;
-        steps::write(&home.join("go.mod"), "module witness\n\ngo 1.24\n")?;
+        steps::write(&home.join("go.mod"), "module witness\n\ngo 1.27\n")?;
         install::download(&home, "go", &["get", package])?;
         install::download(&home, "go", &["build"])
     })?;

@@ -35,7 +35,7 @@ pub(crate) fn of(suite: &str) -> Result<PathBuf, String> {
             "librdkafka" => build_librdkafka(&fetch_crate(&home, package, version)?, &source),
             "kafka-python" => unpack_kafka_python(&home, version, &source),
             "kgo" => {
-                steps::write(&source.join("go.mod"), "module suite\n\ngo 1.24\n")?;
+                steps::write(&source.join("go.mod"), "module suite\n\ngo 1.27\n")?;
                 install::download(&source, "go", &["get", "-t", &format!("{package}@v{version}")])
             }
             _ => copy_crate(&fetch_crate(&home, package, version)?, &source),

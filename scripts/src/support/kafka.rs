@@ -8,7 +8,7 @@ use std::process::Stdio;
 use testkit::Command;
 use testkit::free_address;
 
-/// The Kafka version whose responses Weir's are compared with. Its broker needs Java 17.
+/// The Kafka version whose responses Weir's are compared with.
 pub(crate) const VERSION: &str = "4.1.0";
 /// The newest Kafka version, against which Weir is benchmarked.
 pub(crate) const NEWEST: &str = "4.4.0";

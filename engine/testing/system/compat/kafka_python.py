@@ -1,4 +1,4 @@
-"""kafka-python (2.0.2 and newest): acks=1, manual assignment."""
+"""kafka-python (2.0.3 and newest): acks=1, manual assignment."""
 import kafka
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from messages import main
