@@ -4,7 +4,7 @@
 // journal synchronously, acknowledges it and sends it to one consumer. It also writes the same amount
 // to a segment, in pieces of 1 MiB. It prints its own CPU seconds per million records of 1 KiB.
 //
-//     cc -O2 -march=native relay_floor.c && ./a.out DIR RECORDS_PER_S MILLISECONDS
+//     cc -std=gnu23 -O2 -march=native relay_floor.c && ./a.out DIR RECORDS_PER_S MILLISECONDS
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <err.h>
@@ -62,7 +62,7 @@ static void produce(int relay) {
         due.tv_nsec += 1000000;
         due.tv_sec += due.tv_nsec / 1000000000;
         due.tv_nsec %= 1000000000;
-        clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &due, NULL);
+        clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &due, nullptr);
         REQUIRE(send(relay, client_bytes, request_bytes, 0) == request_bytes);
         recv(relay, responses, sizeof responses, MSG_DONTWAIT);
     }
@@ -77,7 +77,7 @@ static int start_client(void (*client)(int)) {
     REQUIRE(bind(listener, (void *)&address, length) == 0 && listen(listener, 1) == 0);
     REQUIRE(getsockname(listener, (void *)&address, &length) == 0);
     REQUIRE(connect(far, (void *)&address, length) == 0);
-    int near = accept(listener, NULL, NULL);
+    int near = accept(listener, nullptr, nullptr);
     REQUIRE(setsockopt(near, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on) == 0);
     REQUIRE(setsockopt(far, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on) == 0);
     pid_t child = fork();
@@ -127,5 +127,5 @@ int main(int argc, char **argv) {
     printf("%.3f\n", cpu_s * 1e6 / (requests * request_bytes / 1024));
     close(producer);
     close(consumer);
-    while (wait(NULL) > 0) {}
+    while (wait(nullptr) > 0) {}
 }

@@ -127,7 +127,7 @@ fn under_callgrind(broker: Broker) -> Broker {
     let home = broker.home().display().to_string();
     let (source, library) = (format!("{home}/slow_clock.c"), format!("{home}/slow_clock.so"));
     std::fs::write(&source, include_str!("slow_clock.c")).expect("the directory is writable");
-    execute("cc", &["-O2", "-shared", "-fPIC", "-o", &library, &source]);
+    execute("cc", &["-std=gnu23", "-O2", "-shared", "-fPIC", "-o", &library, &source]);
     let (profile, pipes) = (format!("--callgrind-out-file={home}/profile"), vgdb_prefix(&broker));
     // LD_PRELOAD cannot hold a path with a space.
     let broker = broker.env("LD_LIBRARY_PATH", &home).env("LD_PRELOAD", "slow_clock.so");

@@ -79,7 +79,8 @@ fn startups(rounds: usize) -> Result<Outcome, String> {
 /// One round of the minimal relay, in CPU seconds per million records.
 fn floor(rate: u64, duration_ms: u64) -> Result<f64, String> {
     let program = top().join("target/deployments/relay-floor").display().to_string();
-    steps::output("cc", &["-O2", "-march=native", "-o", &program, "benches/relay_floor.c"])?;
+    let args = ["-std=gnu23", "-O2", "-march=native", "-o", &program, "benches/relay_floor.c"];
+    steps::output("cc", &args)?;
     steps::output("sync", &[])?;
     let text = steps::output(
         &program,

@@ -38,7 +38,7 @@ static int fuse;
 static char *image;
 static uint64_t image_bytes;
 
-static double now_s(void) {
+static double now_s() {
     struct timespec time;
     clock_gettime(CLOCK_MONOTONIC, &time);
     return time.tv_sec + time.tv_nsec / 1e9;
@@ -110,12 +110,13 @@ static void serve(struct fuse_in_header *in) {
     }
     case FUSE_READ: {
         struct fuse_read_in *range = (void *)(in + 1);
-        if (range->offset + range->size > image_bytes) return respond(in->unique, EIO, NULL, 0);
+        if (range->offset + range->size > image_bytes) return respond(in->unique, EIO, nullptr, 0);
         return defer(in, admit(range->offset, range->size), range->offset, range->size);
     }
     case FUSE_WRITE: {
         struct fuse_write_in *range = (void *)(in + 1);
-        if (range->offset + range->size > image_bytes) return respond(in->unique, ENOSPC, NULL, 0);
+        if (range->offset + range->size > image_bytes)
+            return respond(in->unique, ENOSPC, nullptr, 0);
         defer(in, admit(range->offset, range->size), range->offset, range->size);
         memcpy(image + range->offset, range + 1, range->size);
         return;
@@ -127,7 +128,7 @@ static void serve(struct fuse_in_header *in) {
     case FUSE_INTERRUPT:
         return;
     default:
-        return respond(in->unique, ENOSYS, NULL, 0);
+        return respond(in->unique, ENOSYS, nullptr, 0);
     }
 }
 
@@ -137,8 +138,9 @@ int main(int count, char **args) {
     fuse = atoi(args[1]);
     image_bytes = atoll(args[3]);
     int protection = PROT_READ | PROT_WRITE;
-    control = mmap(NULL, sizeof *control, protection, MAP_SHARED, open(args[2], O_RDWR), 0);
-    image = mmap(NULL, image_bytes, protection, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+    control = mmap(nullptr, sizeof *control, protection, MAP_SHARED, open(args[2], O_RDWR), 0);
+    int anonymous = MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE;
+    image = mmap(nullptr, image_bytes, protection, anonymous, -1, 0);
     if (control == MAP_FAILED || image == MAP_FAILED) err(1, "mmap");
     prctl(PR_SET_TIMERSLACK, 1);
     fcntl(fuse, F_SETFL, O_NONBLOCK);
@@ -153,6 +155,6 @@ int main(int count, char **args) {
         if (errno == ENODEV) return 0;
         double wait_s = fmax(0, pending[first % PENDING_MAX].due_s - now_s());
         struct timespec timeout = {wait_s, fmod(wait_s, 1) * 1e9};
-        ppoll(&(struct pollfd){fuse, POLLIN, 0}, 1, first == last ? NULL : &timeout, NULL);
+        ppoll(&(struct pollfd){fuse, POLLIN, 0}, 1, first == last ? nullptr : &timeout, nullptr);
     }
 }

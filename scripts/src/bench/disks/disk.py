@@ -73,7 +73,7 @@ class Disk:
 
 def serve_image(stack: ExitStack, home: Path, control: Path) -> Path:
     program, image = home / "device", home / "image"
-    run("cc", "-O2", "-o", program, Path(__file__).with_name("device.c"), "-lm")
+    run("cc", "-std=gnu23", "-O2", "-o", program, Path(__file__).with_name("device.c"), "-lm")
     image.touch()
     with open("/dev/fuse", "r+b", buffering=0) as fuse:
         fd = fuse.fileno()
