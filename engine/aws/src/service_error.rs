@@ -112,7 +112,7 @@ fn redactor(secrets: &[&str]) -> Secrets {
     let encoded = |secret: &str| query_of(&[("", secret)])[1..].to_owned();
     let forms = secrets.iter().flat_map(|secret| [(*secret).to_owned(), encoded(secret)]);
     Secrets::of_values(forms.flat_map(|form| {
-        let pieces = form.as_bytes().chunks_exact(SECRET_PIECE_BYTES);
+        let pieces = form.as_bytes().as_chunks::<SECRET_PIECE_BYTES>().0.iter();
         let pieces: Vec<_> = pieces.map(|piece| String::from_utf8_lossy(piece).into()).collect();
         pieces.into_iter().chain([form])
     }))

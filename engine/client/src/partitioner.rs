@@ -13,13 +13,12 @@ pub fn partition_of_key(key: &[u8], partitions: usize) -> usize {
 fn murmur2(data: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
     let mut hash = 0x9747_b28c ^ data.len() as u32;
-    let mut words = data.chunks_exact(4);
-    for word in &mut words {
-        let mut k = u32::from_le_bytes(word.try_into().expect("4 bytes")).wrapping_mul(M);
+    let (words, rest) = data.as_chunks();
+    for word in words {
+        let mut k = u32::from_le_bytes(*word).wrapping_mul(M);
         k = (k ^ (k >> 24)).wrapping_mul(M);
         hash = hash.wrapping_mul(M) ^ k;
     }
-    let rest = words.remainder();
     if !rest.is_empty() {
         for (at, byte) in rest.iter().enumerate() {
             hash ^= u32::from(*byte) << (8 * at);

@@ -360,8 +360,8 @@ impl Controller {
     /// Generates a random id.
     pub(crate) fn fresh_id(&mut self) -> TopicId {
         let mut bytes = [0; 16];
-        for part in bytes.chunks_exact_mut(4) {
-            part.copy_from_slice(&(self.random_below(1 << 32) as u32).to_be_bytes());
+        for part in bytes.as_chunks_mut().0 {
+            *part = (self.random_below(1 << 32) as u32).to_be_bytes();
         }
         TopicId::from_random(bytes)
     }

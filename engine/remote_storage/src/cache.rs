@@ -122,7 +122,7 @@ impl CacheMemory {
     fn take(self: &Arc<Self>, amount: usize) -> Option<Charge> {
         let bytes_max = self.bytes_max - self.bytes_max / FOOTERS_DIVISOR;
         let add = |used| (used == 0 || used + amount <= bytes_max).then_some(used + amount);
-        self.used.fetch_update(Relaxed, Relaxed, add).ok()?;
+        self.used.try_update(Relaxed, Relaxed, add).ok()?;
         Some(Charge { memory: Arc::clone(self), counter: |memory| &memory.used, amount })
     }
 

@@ -534,7 +534,7 @@ pub(crate) fn chunks_of(
     file.read_exact_at(&mut labels, HEAD_BYTES as u64)?;
     let FileLayout { units_at, .. } = FileLayout::of(units);
     let mut chunks = Vec::new();
-    for (unit, header) in labels.chunks_exact(ChunkHeader::SIZE).enumerate() {
+    for (unit, header) in labels.as_chunks::<{ ChunkHeader::SIZE }>().0.iter().enumerate() {
         let len = u32::from_be_bytes(header[..4].try_into().expect("4 bytes")) as usize;
         let len = len.min((units - unit) * UNIT_BYTES);
         let label = header[4..].try_into().expect("the label fills the rest of the header");

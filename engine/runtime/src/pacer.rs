@@ -123,7 +123,7 @@ impl Operation<'_> {
         let charge = (took_ns.saturating_mul(bytes.min(2 * window)) / window).min(CHARGE_NS_MAX);
         let after = |free_at: u64| (free_at.max(self.began.0) + charge).min(now.0 + PAUSE_NS_MAX);
         let (Ok(free_at) | Err(free_at)) =
-            pacer.free_at.fetch_update(Relaxed, Relaxed, |free_at| Some(after(free_at)));
+            pacer.free_at.try_update(Relaxed, Relaxed, |free_at| Some(after(free_at)));
         Nanos(after(free_at))
     }
 }

@@ -50,7 +50,7 @@ impl SpareChunks {
     /// Frees the chunks that have been spare for a long time. Any thread may call it at any rate.
     pub fn trim(&self, now: Nanos) {
         let advance = |due| (now.0 >= due).then_some((now + UNUSED_MAX).0);
-        if self.next_trim.fetch_update(Relaxed, Relaxed, advance).is_ok() {
+        if self.next_trim.try_update(Relaxed, Relaxed, advance).is_ok() {
             self.free(self.unused.load(Relaxed));
             self.unused.store(self.chunks.len(), Relaxed);
         }

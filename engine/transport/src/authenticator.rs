@@ -330,7 +330,7 @@ impl Login {
             SaslAuthenticateRequest::decode_untrusted(&mut body, version).map_err(malformed)?;
         let (answer, why) = match self.prove(&request.auth_bytes, &sasl, credential) {
             Ok(auth_bytes) => {
-                let lifetime = Some(self.session_lifetime).filter(|_| !self.is_authenticating());
+                let lifetime = (!self.is_authenticating()).then_some(self.session_lifetime);
                 let session_lifetime_ms = lifetime.map_or(0, |lasts| lasts.as_millis() as i64);
                 (
                     SaslAuthenticateResponse {

@@ -73,7 +73,7 @@ impl Envelope {
 pub(crate) fn scramble(value: &mut [u8]) {
     let (fields, checksum) = value[..ENVELOPE_BYTES].split_at_mut(36);
     let mut state = u64::from(u32::from_be_bytes((&*checksum).try_into().expect("4 bytes")));
-    for word in fields.chunks_exact_mut(4) {
+    for word in fields.as_chunks_mut::<4>().0 {
         state = (state + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 1;
         let mask = ((state >> 31) as u32).to_be_bytes();
         word.iter_mut().zip(mask).for_each(|(byte, mask)| *byte ^= mask);

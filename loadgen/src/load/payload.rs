@@ -164,7 +164,7 @@ impl Payloads {
             PayloadKind::Random => {
                 random.fill(&mut pool);
                 let pattern: Vec<u8> = pool[..repeated].to_vec();
-                for block in pool.chunks_exact_mut(BLOCK_BYTES) {
+                for block in pool.as_chunks_mut::<BLOCK_BYTES>().0 {
                     block[BLOCK_BYTES - repeated..].copy_from_slice(&pattern);
                 }
             }

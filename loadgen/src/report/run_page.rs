@@ -238,7 +238,7 @@ fn latency_table(rows: &[Vec<String>]) -> Html {
 fn latency_row(name: &str, found: &LatencyFound) -> Vec<String> {
     let mut row = vec![name.to_owned()];
     row.extend(found.percentiles().iter().map(|ms| found.show(*ms)));
-    row.push(found.show(Some(found.max_ms).filter(|_| found.count > 0)));
+    row.push(found.show((found.count > 0).then_some(found.max_ms)));
     row.push(thousands(found.count as f64));
     row
 }

@@ -450,8 +450,8 @@ fn until_ready(
     };
     let address = address.to_owned();
     let mut metrics = None;
-    let reported = settings.chunks_exact(2).find(|pair| pair[0] == METRICS);
-    if reported.is_none_or(|pair| !pair[1].is_empty()) {
+    let reported = settings.as_chunks().0.iter().find(|[name, _]| name == METRICS);
+    if reported.is_none_or(|[_, address]| !address.is_empty()) {
         line.clear();
         let _ = stdout.read_line(&mut line);
         let told = line.trim().strip_prefix("metrics at http://");

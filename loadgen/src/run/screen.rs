@@ -169,7 +169,7 @@ fn draw(frame: &mut Frame<'_>, about: &str, seen: &DashboardData<'_>) {
 
     let latency = |name: &str, now: [Option<f64>; 2], all: &Latency| {
         let so_far = [50.0, 99.0, 99.9].map(|percentile| ms(all.percentile_ms(percentile)));
-        let max = ms(Some(all.max_ms()).filter(|_| all.count() > 0));
+        let max = ms((all.count() > 0).then_some(all.max_ms()));
         let cells = [name.to_owned(), ms(now[0]), ms(now[1])].into_iter().chain(so_far);
         Row::new(cells.chain([max]).collect::<Vec<_>>())
     };

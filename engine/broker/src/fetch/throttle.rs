@@ -65,7 +65,7 @@ impl Throttle {
             return;
         }
         let takes = Duration::from_secs_f64(bytes as f64 / rate as f64).as_nanos() as u64;
-        let _ = self.free_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free_at| {
+        let _ = self.free_at.try_update(Ordering::Relaxed, Ordering::Relaxed, |free_at| {
             Some(free_at.max(now.0).saturating_add(takes))
         });
     }

@@ -99,7 +99,7 @@ impl ShardBudget {
 
     fn take_if_free(self: &Rc<Self>, bytes: usize, free: usize) -> Option<HeldBytes> {
         let more = |held: usize| (held + free <= self.shared.bytes_max).then_some(held + bytes);
-        let taken = self.shared.held.fetch_update(SeqCst, SeqCst, more);
+        let taken = self.shared.held.try_update(SeqCst, SeqCst, more);
         taken.ok().map(|_| HeldBytes { budget: Rc::clone(self), bytes })
     }
 }

@@ -21,7 +21,7 @@ impl Slots {
     }
 
     pub(crate) fn take(self: &Arc<Self>) -> Option<Slot> {
-        let taken = self.free.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(1));
+        let taken = self.free.try_update(Relaxed, Relaxed, |free| free.checked_sub(1));
         taken.ok().map(|_| Slot(Arc::clone(self)))
     }
 

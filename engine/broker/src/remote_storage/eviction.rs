@@ -64,7 +64,7 @@ async fn check_objects(
         if !hides_records && unless_lost(archive.footer(hosted.id, entry).await)?.is_some() {
             continue;
         }
-        hosted.tier.lost_object.set(Some(entry.base()).filter(|_| is_local));
+        hosted.tier.lost_object.set(is_local.then_some(entry.base()));
         let remedy =
             if is_local { "the leader uploads it again" } else { "run `weir remote repair`" };
         let key = archive.layout.object(hosted.id, entry.name);

@@ -186,7 +186,7 @@ impl Leadership<'_> {
         let (remote, most) = (&self.shard.node.remote, self.shard.node.config.remote.uploads_max);
         let add = |count| (count < most).then_some(count + 1);
         while remote.copy_throttle.is_spent(clock::now())
-            || remote.uploads.fetch_update(Relaxed, Relaxed, add).is_err()
+            || remote.uploads.try_update(Relaxed, Relaxed, add).is_err()
         {
             timer::sleep(WAIT).await;
             self.check()?;

@@ -54,7 +54,7 @@ pub(crate) async fn check_slow_replicas(shard: Rc<Shard>) {
     let grace =
         (Limits::of(&shard.node).delay_max() / (u32::from(CHECKS_UNTIL_SLOW) - 1)).as_nanos();
     let stride = 1 + grace.div_ceil(every.as_nanos());
-    for round in 1_u128.. {
+    for round in 1..=u128::MAX {
         timer::sleep(every).await;
         let image = shard.image();
         for id in shard.membership.watched.take() {

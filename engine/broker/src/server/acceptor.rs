@@ -251,7 +251,7 @@ impl Acceptor {
     }
 
     async fn sweep_connections(self: Rc<Self>, shard: Rc<Shard>) {
-        for turn in 1u64.. {
+        for turn in 1..=u64::MAX {
             timer::sleep(SWEEP_INTERVAL).await;
             if turn.is_multiple_of(TRIM_SWEEPS) {
                 shard.receive_pool.borrow_mut().trim();

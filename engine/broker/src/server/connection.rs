@@ -366,7 +366,7 @@ where
         }
         // A move with requests in flight would lose their responses, and one with a large request
         // would lose its memory accounting. A later request can try again.
-        Some(to).filter(|_| self.pipeline.is_idle() && self.large.is_none())
+        (self.pipeline.is_idle() && self.large.is_none()).then_some(to)
     }
 
     fn parse(&self, payload: SharedBytes) -> Result<(ApiKey, Request), CloseReason> {

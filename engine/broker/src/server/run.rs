@@ -107,7 +107,6 @@ pub fn run(mut config: Config, ready: Ready<'_>) -> Result<(), String> {
 
 /// Runs the node until `stop` completes, on the calling thread's runtime and on further threads. It
 /// fails as `run` does.
-#[must_use]
 pub fn serve<'a>(
     config: Config,
     resources: HostResources,
@@ -297,7 +296,7 @@ async fn run_first_shard(
     open_partitions(&shard, image, &catalog, &recovery).await;
     // The partitions have recovered their journal entries, so every shard can start a new journal.
     let begun = begin_journals(&shard, &mut dirs, &recovery).await;
-    let recovery = Some(recovery).filter(|_| !begun);
+    let recovery = (!begun).then_some(recovery);
     shard.logs.sweep();
     let joined = match migration::migrate(&shard, &catalog, &mut dirs, brings).await {
         Ok(()) => join(&shard, brings.then_some(&catalog), monitor, &mut stop_signal).await,

@@ -283,7 +283,7 @@ fn epoch_bump_during_own_transaction_does_not_fence_the_producer() {
         let mut harness = Harness::new();
         let first = harness.init(None).unwrap();
         harness.add(first).unwrap();
-        let requests = Some(first).filter(|_| !is_taken_over);
+        let requests = (!is_taken_over).then_some(first);
         assert_eq!(harness.init(requests), Err(ErrorCode::ConcurrentTransactions));
         assert!(!harness.complete().marker.commit);
         let expected =

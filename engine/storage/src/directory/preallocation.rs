@@ -87,7 +87,7 @@ impl Charge {
             granted = wanted.min(limit.saturating_sub(total) / GRANT_DIVISOR) / block * block;
             Some(total + granted)
         };
-        let _ = self.budget.bytes.fetch_update(Relaxed, Relaxed, grant);
+        let _ = self.budget.bytes.try_update(Relaxed, Relaxed, grant);
         self.bytes += granted;
         granted
     }

@@ -50,7 +50,7 @@ impl CacheBudget {
         }
         let limit = self.limit();
         let more = |claimed: usize| Some(claimed + bytes).filter(|all| *all <= limit);
-        let is_claimed = self.claimed.fetch_update(Relaxed, Relaxed, more).is_ok();
+        let is_claimed = self.claimed.try_update(Relaxed, Relaxed, more).is_ok();
         if !is_claimed && is_within_share {
             self.contended_until_ns.store((clock::now() + CONTENDED_FOR).0, Relaxed);
         }

@@ -218,8 +218,12 @@ impl SegmentIndex {
             return None;
         }
         let may_have_empty_batch = count > 1 && entries[20..24] != NO_EMPTY_BATCH.to_be_bytes();
-        let entries: Vec<_> =
-            entries.chunks_exact(ENTRY_BYTES).filter_map(IndexEntry::decode).collect();
+        let entries: Vec<_> = entries
+            .as_chunks::<ENTRY_BYTES>()
+            .0
+            .iter()
+            .filter_map(|entry| IndexEntry::decode(entry))
+            .collect();
         // Even with a valid checksum, reject entries that do not ascend or that point past the log.
         let ascend = |pair: &[IndexEntry]| {
             pair[0].position < pair[1].position && pair[0].relative_offset < pair[1].relative_offset

@@ -85,7 +85,7 @@ impl LeaderEpochs {
         if u32::from_be_bytes(*crc) != crc32c::checksum(body) || !entries.len().is_multiple_of(12) {
             return None;
         }
-        let starts = entries.chunks_exact(12).map(|entry| {
+        let starts = entries.as_chunks::<12>().0.iter().map(|entry| {
             let epoch = i32::from_be_bytes(entry[..4].try_into().expect("4 bytes"));
             let start = i64::from_be_bytes(entry[4..].try_into().expect("8 bytes"));
             (LeaderEpoch(epoch), Offset(start))

@@ -218,7 +218,7 @@ fn lookalike_of_a_super_user_is_denied_and_describe_configs_hides_url_passwords(
             ..Default::default()
         };
         let response: DescribeConfigsResponse = client.call(&request, 4);
-        Some(format!("{response:?}")).filter(|_| response.results[0].error_code == 0)
+        (response.results[0].error_code == 0).then(|| format!("{response:?}"))
     };
     let described = settings_for("admin").unwrap();
     assert!(described.contains("idp.test") && described.contains("proxy.test"));

@@ -12,9 +12,9 @@
 
 use crate::common::{BrokerExt, Client, batch, default_broker, require, temporary};
 use fuser::{
-    BackgroundSession, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
-    Generation, INodeNo, LockOwner, MountOption, OpenFlags, ReplyAttr, ReplyData, ReplyEmpty,
-    ReplyEntry, ReplyOpen, ReplyWrite, Request, WriteFlags,
+    BackgroundSession, Config, Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem,
+    FopenFlags, Generation, INodeNo, LockOwner, MountOption, OpenFlags, ReplyAttr, ReplyData,
+    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyWrite, Request, WriteFlags,
 };
 use model::crc32c;
 use runtime::fs::TemporaryDir;
@@ -112,7 +112,7 @@ impl Filesystem for DeviceFs {
         reply.attr(&ATTRIBUTE_TTL, &attributes(ino));
     }
 
-    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         reply.opened(FileHandle(1), FopenFlags::FOPEN_DIRECT_IO);
     }
 
@@ -175,7 +175,7 @@ impl Filesystem for DeviceFs {
         _: FileHandle,
         offset: u64,
         length: u64,
-        _: i32,
+        _: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         // The loop device uses fallocate to discard or zero a range.

@@ -179,16 +179,11 @@ fn each_of_three_nodes_repairs_its_replica_and_its_metadata_log() {
     let records: String = (0..30).map(record).collect();
     text(at, "produce t", &records);
     text(at, "topic create marked-topic -p 1 -r 1", "");
-    for index in 0..3 {
-        let metric = |name| sum(&page(&cluster.nodes[index], "/metrics"), name);
-        let flipped =
-            Flipped::within(&cluster.nodes[index].data().join("partitions"), "log", "record 3 ");
+    for node in &cluster.nodes {
+        let metric = |name| sum(&page(node, "/metrics"), name);
+        let flipped = Flipped::within(&node.data().join("partitions"), "log", "record 3 ");
         eventually("the repair of the replica", || flipped.is_repaired());
-        Flipped::within(
-            &cluster.nodes[index].data().join("__cluster_metadata-0"),
-            "log",
-            "marked-topic",
-        );
+        Flipped::within(&node.data().join("__cluster_metadata-0"), "log", "marked-topic");
         eventually("the repair of the metadata", || {
             metric("weir_scrub_metadata_repairs_total") > 0.0
         });

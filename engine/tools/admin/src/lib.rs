@@ -142,7 +142,7 @@ pub fn run(matches: &clap::ArgMatches) -> Option<ExitCode> {
         _ => string_limit::check(matches, || augment(clap::Command::new("weir"))),
     };
     if let Err(why) = usage {
-        failed(&why);
+        let _ = failed(&why);
         return Some(ExitCode::from(2));
     }
     let done = match admin {

@@ -23,7 +23,6 @@ const RESPOND_AT_BYTES: usize = 1 << 20;
 type Schemas = BTreeMap<u64, Result<Schema, String>>;
 
 /// Serves the parent process until it closes the connection.
-#[must_use]
 pub fn run_worker() -> ExitCode {
     serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }

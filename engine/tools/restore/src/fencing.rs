@@ -66,7 +66,7 @@ impl<'a> Takeover<'a> {
         rehearsal: Option<Rc<Bucket>>,
     ) -> Result<Self, Failure> {
         let read_only = rehearsal.as_ref().map(|_| Rc::clone(&source.archive.bucket));
-        let version = Some(&source.version).filter(|_| rehearsal.is_none());
+        let version = rehearsal.is_none().then_some(&source.version);
         let bucket = rehearsal.unwrap_or_else(|| Rc::clone(&source.archive.bucket));
         let layout = source.archive.layout.clone();
         let (home, generation) =

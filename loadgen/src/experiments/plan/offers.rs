@@ -97,7 +97,7 @@ fn own_servers(args: &PlanArgs, catalog: &Catalog) -> Vec<Hardware> {
     // They attach a volume type of the catalog only on request, or if it is the user's own.
     let has_own_volumes = args.instances.as_ref().is_some_and(|own| !own.volume.is_empty());
     let attached = catalog.volume.iter().filter(|_| has_own_volumes || args.volume_type.is_some());
-    let local = Some(local).filter(|_| !has_own_volumes || args.volume_type.is_some());
+    let local = (!has_own_volumes || args.volume_type.is_some()).then_some(local);
     let hardware = |volume: Volume| Hardware {
         is_selected: is_named(&args.instance_type, CUSTOM) && is_wanted(&volume, args),
         instance: instance.clone(),

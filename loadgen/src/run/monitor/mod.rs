@@ -400,7 +400,7 @@ impl<'t> Monitor<'t> {
             self.args.waits_for_backlog() && left_s > self.args.duration.as_secs_f64() + 1.0;
         let seen = DashboardData {
             phase,
-            left_s: Some(left_s).filter(|_| !self.progress.is_settling() && !is_open),
+            left_s: (!self.progress.is_settling() && !is_open).then_some(left_s),
             sample,
             earlier: &self.samples,
             produce: &self.timeline.produce,

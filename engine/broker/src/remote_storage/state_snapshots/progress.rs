@@ -352,5 +352,5 @@ async fn earliest_decision(shard: &Shard, hosted: &HostedPartition, from: Offset
         producer.open_since.filter(|first| *first >= own_from)?;
         ms = ms.min(producer.last_ms - skew_ms(shard));
     }
-    Some(ms).filter(|_| hosted.role() == Role::Leader && hosted.leader.borrow().epoch() == epoch)
+    (hosted.role() == Role::Leader && hosted.leader.borrow().epoch() == epoch).then_some(ms)
 }

@@ -30,7 +30,7 @@ pub(crate) fn next_upload(shard: &Shard, now: Nanos) -> Option<Nanos> {
         last => (last + limits.interval).max(now + limits.interval / 8),
     };
     transit.is_open.load(Relaxed).then(|| {
-        let last = transit.upload_at.fetch_update(Relaxed, Relaxed, |last| Some(next(last).0));
+        let last = transit.upload_at.try_update(Relaxed, Relaxed, |last| Some(next(last).0));
         next(last.unwrap_or_else(|last| last))
     })
 }

@@ -176,7 +176,7 @@ impl Application {
             ..Default::default()
         };
         let joined: JoinGroupResponse = peer.request(&request, 3).await?;
-        self.member = Some(joined.member_id).filter(|_| joined.error_code == 0)?;
+        self.member = (joined.error_code == 0).then_some(joined.member_id)?;
         let request = SyncGroupRequest {
             group_id: self.group.clone(),
             generation_id: joined.generation_id,

@@ -97,7 +97,6 @@ pub fn command() -> Command {
 }
 
 /// Serves the console until SIGINT or SIGTERM.
-#[must_use]
 pub fn run(matches: &ArgMatches) -> ExitCode {
     serve(matches).map_or_else(|why| failures::failed(&why), |()| ExitCode::SUCCESS)
 }
