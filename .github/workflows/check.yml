@@ -15,7 +15,7 @@ permissions:
 
 env:
   # A newer clippy has new lints, which would fail an unchanged commit. `sudo --preserve-env` keeps this variable.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 
 jobs:
   gate:
@@ -23,19 +23,15 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The gate builds the last release, to compare instruction counts.
           fetch-depth: 0
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt --no-self-update
-      # The gate installs cargo-nextest with it.
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
+      - uses: ./.github/actions/toolchains
       # Root can install packages, mount file systems and create cgroups, so fewer tests are skipped.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" bash .ci/run
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: gate-logs
           path: target/check/logs
@@ -45,11 +41,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The comparison builds the last release.
           fetch-depth: 0
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt --no-self-update
+      - uses: ./.github/actions/toolchains
       # On this runner, only root can create the network namespace.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo xtask bench --compare
 
@@ -80,31 +76,21 @@ jobs:
           - {parts: "models", budget: 3h}
           - {parts: "seeds", budget: 2h}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # Criterion compares against the last release.
           fetch-depth: 0
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt --no-self-update
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: scripts/pins/testcontainers-go/go.mod
-          cache: false
-      - if: contains(matrix.parts, 'arm64')
-        run: rustup target add aarch64-unknown-linux-gnu
+      - uses: ./.github/actions/toolchains
       - name: Fetch the advisory database
         if: contains(matrix.parts, 'audit')
         run: cargo install --locked --debug cargo-deny@0.19.0 && cargo deny fetch db
-      # The tests install SeaweedFS, Compose and Helm with it.
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
       - name: Run the long check
         # Some tests open more connections than sudo's limit on open files allows.
         run: >
           sudo --preserve-env prlimit --nofile=65536:1048576 env "PATH=$PATH" "HOME=$HOME"
           bash .ci/run --long --budget ${{ matrix.budget }} --parts "${{ matrix.parts }}"
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: long-logs-${{ strategy.job-index }}
           path: target/check/logs

@@ -25,11 +25,11 @@ jobs:
     container:
       # The Rust version is that of check.yml.
       # The programs need the glibc that they were built with, and the image takes its libraries from here.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # The tests create namespaces and cgroups, and an overlay that cannot keep its changes on another overlay.
       options: --privileged --init --volume /tmp
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Check that the tag matches the version
@@ -72,7 +72,7 @@ jobs:
           cp ./*.tar.gz ./*.deb ./*.oci.tar ../publish
           cd ../publish
           sha256sum weir* >SHA256SUMS.${{ matrix.architecture }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release-${{ matrix.architecture }}
           path: target/publish
@@ -89,11 +89,11 @@ jobs:
     # The script reads a tag before it moves it, so two releases must not run it at the same time.
     concurrency: release-image
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           sparse-checkout: deploy/image
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: release-*
           merge-multiple: true
@@ -115,7 +115,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: release-*
           merge-multiple: true

@@ -2,7 +2,7 @@
 #
 #     docker build -f deploy/image/Dockerfile -t weir:VERSION .
 
-FROM rust:1-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked -p weir && cargo xtask image-licences > /licences

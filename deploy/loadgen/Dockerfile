@@ -2,7 +2,7 @@
 #
 #     docker build -f deploy/loadgen/Dockerfile -t loadgen:0.4.0 .
 
-FROM rust:1-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked -p loadgen

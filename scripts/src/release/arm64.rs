@@ -6,9 +6,9 @@
 
 use crate::support::steps::{self, Done};
 use crate::support::weir;
-use crate::tools::{conda, debian};
+use crate::tools::{debian, install};
 use serde_json::Value;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use testkit::{Broker, Command};
 
 const TARGET: &str = "aarch64-unknown-linux-gnu";
@@ -18,8 +18,6 @@ const PACKAGES: [(&str, &str); 3] = [
     ("command -v aarch64-linux-gnu-gcc", "gcc-aarch64-linux-gnu"),
     ("test -e /usr/aarch64-linux-gnu/include/stdio.h", "libc6-dev-arm64-cross"),
 ];
-/// A standard library works only with the compiler of its own version, so both are pinned.
-const CONDA_RUST: &str = "rust=1.94.0 rust-std-aarch64-unknown-linux-gnu=1.94.0";
 
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 const RECORDS: u64 = 2000;
@@ -27,27 +25,27 @@ const RECORDS: u64 = 2000;
 const LOAD: &str = "--rate max --partitions 3 --producers 2 --consumers 2 --enable-idempotence \
     --record-size uniform:64..4096 --compressibility 0.5 --read-again --quiet";
 
-/// Installs what is missing, and returns a compiler that has the standard library for arm64.
-pub(crate) fn install() -> Result<PathBuf, String> {
+/// Installs what is missing if `CI=true`, and otherwise returns an error that names it.
+pub(crate) fn install() -> Done {
     debian::in_ci(&PACKAGES)?;
     let libraries = steps::output("rustc", &["--print", "target-libdir", "--target", TARGET])?;
     if Path::new(&libraries).is_dir() {
-        return Ok("rustc".into());
+        return Ok(());
     }
-    let programs = conda::environment("rust-arm64", CONDA_RUST);
-    Ok(programs.map_err(|why| format!("run `rustup target add {TARGET}`, or {why}"))?.join("rustc"))
+    if !steps::is_ci() {
+        return Err(format!("run `rustup target add {TARGET}`"));
+    }
+    install::download(&steps::top(), "rustup", &["target", "add", TARGET])
 }
 
 pub(crate) fn run() -> Done {
-    let rustc = match install() {
-        Ok(rustc) => rustc,
-        Err(why) => return steps::skip_all(&format!("arm64: {why}")),
-    };
-    // A separate directory keeps another compiler from replacing the native build's macros.
+    if let Err(why) = install() {
+        return steps::skip_all(&format!("arm64: {why}"));
+    }
+    // A separate directory keeps another profile from replacing the native build's macros.
     let (dir, runner) = (steps::target_dir()?.join("arm64"), QEMU.join(" "));
     let env = [
-        ("RUSTC", rustc.as_path()),
-        ("CARGO_TARGET_DIR", &dir),
+        ("CARGO_TARGET_DIR", dir.as_path()),
         // The checksums and the codecs keep the optimization that Cargo.toml gives them.
         ("CARGO_PROFILE_DEV_OPT_LEVEL", Path::new("0")),
         ("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", Path::new("aarch64-linux-gnu-gcc")),
