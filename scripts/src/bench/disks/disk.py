@@ -24,7 +24,7 @@ class Limits(NamedTuple):
     flush_s: float = 0
     burst_s: float = 0.02
 
-    def slowed(self, scale: int) -> "Limits":
+    def slowed(self, scale: int) -> Limits:
         rates = self.iops / scale, self.bytes_per_s / scale
         return Limits(self.latency_s * scale, *rates, self.flush_s * scale, self.burst_s * scale)
 
@@ -41,7 +41,7 @@ class Counts(NamedTuple):
     requests: float
     late_s: float
 
-    def since(self, earlier: "Counts") -> "Counts":
+    def since(self, earlier: Counts) -> Counts:
         return Counts(*(now - before for now, before in zip(self, earlier)))
 
 
