@@ -306,9 +306,14 @@ impl LeftTails {
             self.corrupt_slabs += corrupt.get();
         }
         let is_old = cleans && memory.orphaned_for() > ABANDONED_AFTER;
-        // A file with corrupt slab labels stays until the broker that owns it has started and
-        // reported them, or until it is abandoned.
-        if cleans && chunks.is_empty() && (corrupt.get() == 0 || is_old) {
+        let has_owner = || runtime::fs::list(&memory.owner).is_ok();
+        // An empty file of a broker's last run proves to its next start that the crash has lost
+        // nothing. A file with corrupt slab labels stays until its broker has reported them.
+        let is_proof = || match is_ours {
+            true => self.last_runs.values().any(|last| Some(*last) == run),
+            false => has_owner(),
+        };
+        if cleans && chunks.is_empty() && corrupt.get() == 0 && !is_proof() {
             let _ = memory.remove();
             return;
         }
@@ -330,7 +335,7 @@ impl LeftTails {
         if is_ours {
             self.held.extend((is_others && !is_old).then_some(number));
             self.memories.push(memory);
-        } else if is_old && runtime::fs::list(&memory.owner).is_err() {
+        } else if is_old && !has_owner() {
             let _ = memory.remove();
         }
     }
@@ -448,6 +453,38 @@ mod tests {
             assert_eq!([0, 1].map(|number| left.of(id(number)).len()), [0, 1]);
             left.forget_all_but(|_| false).unwrap();
             assert_eq!(found().await.bytes(), 0);
+        };
+        machine.block_on(body).unwrap();
+    }
+
+    #[test]
+    fn empty_file_stays_until_its_broker_has_recovered_or_its_log_directory_is_gone() {
+        let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
+        let body = async {
+            let memory = Path::new("/memory");
+            let [own, other, gone] = [("/own", 1), ("/other", 2), ("/gone", 3)]
+                .map(|(path, id)| [(PathBuf::from(path), DirectoryId([id; 16]))]);
+            for dirs in [&own, &other] {
+                runtime::fs::create_dir_all(&dirs[0].0).unwrap();
+            }
+            let start = async |dirs| LeftTails::find(dirs, Some(memory)).await;
+            let [earlier, last] = ["1", "2"].map(|run| Run::parse(run).unwrap());
+            for run in [earlier, last] {
+                start(&own).await.record_run((&own[0].0, own[0].1), memory, run).await.unwrap();
+            }
+            for (dirs, run) in [(&own, earlier), (&own, last), (&gone, Run::fresh())] {
+                runtime::left_memory::make(memory, &dirs[0].0, Some(run), 1 << 20).unwrap();
+            }
+            let runs = || {
+                let files = OrphanedMemory::find(memory, &own[0].0);
+                Vec::from_iter(files.filter_map(|file| Run::of(&file.path)))
+            };
+            start(&other).await.forget_all_but(|_| false).unwrap();
+            assert_eq!(runs(), [earlier, last], "another broker has started");
+            start(&own).await;
+            assert_eq!(runs(), [last], "a start has failed before its recovery");
+            start(&own).await.forget_all_but(|_| false).unwrap();
+            assert_eq!(runs(), []);
         };
         machine.block_on(body).unwrap();
     }

@@ -187,6 +187,8 @@ fn shutdown_that_only_one_shard_fails_to_complete_is_not_reported_as_a_loss() {
     broker.terminate().unwrap();
     assert!(broker.log().contains("The shutdown was unclean"), "{}", broker.log());
     std::fs::remove_file(disk.0.path().join("ballast")).unwrap();
+    // Another broker on the machine must leave the empty tail caches too.
+    default_broker(&flags).start().stop();
     broker.restart();
     let log = broker.stop();
     assert!(!log.contains("may be lost"), "{log}");
