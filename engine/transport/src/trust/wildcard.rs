@@ -1,4 +1,4 @@
-//! Wildcards in the DNS names of certificates, as Java matches them under a private CA.
+//! Wildcards in the DNS names of certificates, as Java 17 matches them under a private CA.
 
 /// Whether a label matches a pattern in which `*` stands for any characters, ignoring case.
 fn matches_label(pattern: &str, label: &str) -> bool {
