@@ -57,7 +57,9 @@ fn build_librdkafka(fetched: &Path, source: &Path) -> Done {
         ("test -f /usr/include/rapidjson/schema.h", "rapidjson-dev"),
     ])?;
     copy_dir(&fetched.join("librdkafka"), source)?;
-    at(source, "./configure", &["--disable-gssapi", "--enable-ssl", "--disable-curl"])?;
+    // RapidJSON 1.1.0 has an invalid template that nothing uses, and GCC rejects it by default.
+    let flags = "--disable-gssapi --enable-ssl --disable-curl --CXXFLAGS=-Wno-template-body";
+    at(source, "./configure", &Vec::from_iter(flags.split(' ')))?;
     ["src", "src-cpp"].iter().try_for_each(|dir| at(source, "make", &["-C", dir, "all", "-j2"]))
 }
 

@@ -313,14 +313,15 @@ fn librdkafka(
         let start_cluster =
             |name: &String| librdkafka_client::start_cluster(&mut runner, home, name);
         let cluster = expected.listener_of(name).map(start_cluster).transpose()?;
-        let version: &[&str] = if with.contains("-V") { &[] } else { &["-V", kafka_version] };
+        // The runner frees the argument of `-V` at its exit, and aborts. The variable avoids that.
+        let (version, with) = with.strip_prefix("-V ").map_or((kafka_version, with), |v| (v, "-L"));
         // Run each test in its own process, with a timeout.
         let output = runner
             .args(["-k", "5", "900", "./test-runner", "-p1", "-L"])
-            .args(version)
             .args(with.split(' '))
             .current_dir(&tests)
             .env("LD_LIBRARY_PATH", "../src:../src-cpp")
+            .env("TEST_KAFKA_VERSION", version)
             .env("TEST_CONSUMER_GROUP_PROTOCOL", group_protocol)
             .envs(librdkafka_client::selection(name))
             .env("KAFKA_PATH", &kafka)
