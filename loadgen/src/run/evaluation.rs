@@ -340,7 +340,7 @@ fn exit_status(found: &Measurements<'_>, result: &RunResult) -> ExitStatus {
         ExitStatus::Invalid
     } else if outcome("FAIL") {
         ExitStatus::ObjectiveMissed
-    } else if outcome("INCONCLUSIVE") {
+    } else if outcome("INCONCLUSIVE") || found.args.consumer_count() > 0 && !verified.complete {
         ExitStatus::Inconclusive
     } else {
         ExitStatus::Success

@@ -27,6 +27,7 @@ pub(crate) mod record;
 mod registry;
 pub(crate) mod replicas;
 mod reread;
+mod retention;
 mod screen;
 pub(crate) mod target;
 pub(crate) mod topics;

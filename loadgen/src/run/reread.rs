@@ -1,7 +1,8 @@
 //! Rereads partitions after the load, which shows what the cluster still stores.
 
 use crate::run::log_ends::{End, LogEnds, acknowledged_ends};
-use crate::run::topics::{Retention, settings_of};
+use crate::run::retention::Retention;
+use crate::run::topics::settings_of;
 use crate::session::Session;
 use crate::workers::consumer::{Consumer, ConsumerOutcome};
 use crate::workers::pool::Job;
@@ -32,16 +33,31 @@ pub(super) struct Stored {
     pub(super) seen: BTreeMap<u32, Seen>,
     pub(super) absent: Absent,
     pub(super) end: End,
-    pub(super) may_compact: bool,
-    /// Whether retention may have deleted records of the run.
-    pub(super) may_delete: bool,
+    /// Whether compaction or retention may have removed records of the run, if loadgen knows.
+    pub(super) may_compact: Option<bool>,
+    pub(super) may_delete: Option<bool>,
 }
 
 impl Stored {
     /// The absent offsets that the topic's settings explain.
     pub(super) fn removed(&self, absent: Absent) -> u64 {
-        absent.skipped * u64::from(self.may_delete || self.may_compact)
-            + absent.gaps * u64::from(self.may_compact)
+        self.count_removed(absent, false)
+    }
+
+    /// The absent offsets that prove no loss, because the settings explain them or are unknown.
+    pub(super) fn possibly_removed(&self, absent: Absent) -> u64 {
+        self.count_removed(absent, true)
+    }
+
+    /// Whether only unknown settings could explain some of the absent offsets.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.possibly_removed(self.absent) > self.removed(self.absent)
+    }
+
+    fn count_removed(&self, absent: Absent, if_unknown: bool) -> u64 {
+        let [deletes, compacts] =
+            [self.may_delete, self.may_compact].map(|may| may.unwrap_or(if_unknown));
+        absent.skipped * u64::from(deletes || compacts) + absent.gaps * u64::from(compacts)
     }
 }
 
@@ -50,6 +66,16 @@ impl Stored {
 pub(crate) struct Reread {
     pub(super) partitions: BTreeMap<usize, Stored>,
     pub(super) error: Option<String>,
+}
+
+/// The approximate number of bytes that the run wrote to a partition, including its warm-up.
+pub(super) fn written_bytes(produced: &[ProducerOutcome], slot: usize) -> u64 {
+    let of = |producer: &ProducerOutcome| {
+        let record_bytes =
+            producer.batch_bytes.max(producer.raw_bytes) / producer.batch_records.max(1);
+        producer.sequences.get(slot).map_or(0, |numbers| numbers.sent * record_bytes)
+    };
+    produced.iter().map(of).sum()
 }
 
 /// Rereads the partitions in `slots` from the run's first offset.
@@ -67,6 +93,7 @@ pub(super) async fn reread(
     let progress = Arc::new(Progress::new(&job.args, job.starts.to_vec()));
     let mut reader = Reader {
         job,
+        produced,
         consumer: Job { progress, ..job.clone() }.consumer(0, 0),
         source: LogEnds::new(&job.args, &job.layout, &job.servers),
         reached,
@@ -88,6 +115,7 @@ pub(super) async fn reread(
 
 struct Reader<'j> {
     job: &'j Job,
+    produced: &'j [ProducerOutcome],
     consumer: Consumer,
     source: LogEnds,
     /// The offset that each partition is known to have reached.
@@ -129,13 +157,14 @@ impl Reader<'_> {
             self.connections.clear();
             timer::sleep(RETRY).await;
         };
-        let retention = &self.retention[topic];
+        let (retention, age_ns) =
+            (&self.retention[topic], clock::now().since(job.progress.starts_at()));
         Ok(Stored {
             seen: outcome.seen.into_iter().map(|((_, producer), seen)| (producer, seen)).collect(),
             absent: outcome.absent.remove(&slot).unwrap_or_default(),
             end,
-            may_compact: retention.may_compact,
-            may_delete: retention.may_delete(clock::now().since(job.progress.starts_at())),
+            may_compact: retention.may_compact(),
+            may_delete: retention.may_delete(age_ns, written_bytes(self.produced, slot)),
         })
     }
 

@@ -148,34 +148,6 @@ pub(crate) async fn settings_of(
     entries.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect()
 }
 
-/// The ways in which a topic may remove records by itself. An unknown setting is assumed to allow
-/// removal.
-pub(super) struct Retention {
-    pub(super) may_compact: bool,
-    /// The time for which the topic keeps every record, or `None` if it is unlimited.
-    guaranteed_ms: Option<u64>,
-}
-
-impl Retention {
-    pub(super) fn of(settings: &BTreeMap<String, String>) -> Self {
-        let number =
-            |name| settings.get(name).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);
-        let for_ms = if number("retention.bytes") < 0 { number("retention.ms") } else { 0 };
-        Self {
-            may_compact: settings
-                .get("cleanup.policy")
-                .is_none_or(|policy| policy.contains("compact")),
-            guaranteed_ms: u64::try_from(for_ms).ok(),
-        }
-    }
-
-    /// Whether retention may have deleted a record of this age. The age is doubled, because the
-    /// broker uses a different clock.
-    pub(super) fn may_delete(&self, age_ns: u64) -> bool {
-        self.guaranteed_ms.is_some_and(|for_ms| for_ms <= 2 * (age_ns / 1_000_000))
-    }
-}
-
 /// The topics that several concurrent runs name with `--topic`. They exist before the first run
 /// starts and until the last one ends, so that no run creates or deletes the topic of another.
 pub(crate) struct SharedTopics<'a> {
@@ -259,26 +231,4 @@ async fn delete_groups(args: &Args, target: &Target, run: u64) -> Option<()> {
         }
     }
     Some(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn topic_settings_decide_whether_records_may_be_compacted_or_deleted() {
-        let after_a_minute = |policy: &str, bytes: &str, ms: &str| {
-            let all =
-                [("cleanup.policy", policy), ("retention.bytes", bytes), ("retention.ms", ms)];
-            let reported = all.into_iter().filter(|(_, value)| !value.is_empty());
-            let keeping =
-                Retention::of(&reported.map(|(name, value)| (name.into(), value.into())).collect());
-            (keeping.may_compact, keeping.may_delete(60_000_000_000))
-        };
-        assert_eq!(after_a_minute("delete", "-1", "604800000"), (false, false));
-        assert_eq!(after_a_minute("delete", "-1", "-1"), (false, false));
-        assert_eq!(after_a_minute("delete", "-1", "30000"), (false, true));
-        assert_eq!(after_a_minute("compact,delete", "1000", "-1"), (true, true));
-        assert_eq!(after_a_minute("", "", ""), (true, true));
-    }
 }

@@ -1,13 +1,15 @@
 //! Compares the acknowledged records with those that the groups received and the cluster stores.
 //!
 //! A record is lost only if a reread of its partition did not find it, and if neither retention nor
-//! compaction can have removed it. Any other record that loadgen never read is not verified.
+//! compaction can have removed it. Any other record that loadgen never read is not verified. If
+//! the topic's settings are needed to tell the two apart and are unknown, the verification is
+//! incomplete.
 
 use crate::options::args::{Acks, Args, GroupProtocol, Isolation};
 use crate::run::measurements::{Consumed, Measurements};
 use crate::run::received::{missing, reads_all};
-use crate::run::reread::Stored;
-use crate::run::topics::Retention;
+use crate::run::reread::{Stored, written_bytes};
+use crate::run::retention::Retention;
 use crate::verdict::not_verified::NotVerified;
 use crate::verdict::result::{Anomaly, Pauses, Verification};
 use crate::workers::producer::{ProducerOutcome, SlotNumbers};
@@ -59,7 +61,7 @@ impl Partition<'_> {
     /// records than offsets has therefore proved the loss of the difference.
     fn prove_loss(&self, stored: &Stored, gone: &Records) -> (Records, u64) {
         let args = self.found.args;
-        let mut readers = vec![(gone.clone(), stored.removed(stored.absent))];
+        let mut readers = vec![(gone.clone(), stored.possibly_removed(stored.absent))];
         // A member of a share group cannot tell which offsets are absent.
         let groups = self.groups().filter(|_| args.group_protocol != GroupProtocol::Share);
         readers.extend(groups.map(|(missed, absent)| (gone.within(missed), absent.count())));
@@ -127,12 +129,22 @@ impl Partition<'_> {
         let gone = not_found.without(&unconfirmed);
         let (lost, unidentified) = self.prove_loss(stored, &gone);
         self.list_lost(&lost, unidentified, verification);
-        let removed = gone.without(&lost).within(&unread).count().saturating_sub(unidentified);
-        let deleted = removed.min(stored.absent.skipped * u64::from(stored.may_delete));
+        let removed = gone.without(&lost);
+        let [removed, removed_unread] = [removed.count(), removed.within(&unread).count()]
+            .map(|records| records.saturating_sub(unidentified));
+        // A record that a group has read may have been lost afterwards, so it counts here too.
+        let unexplained = removed.saturating_sub(stored.removed(stored.absent));
+        let unexplained = unexplained * u64::from(stored.is_in_doubt());
+        verification.add_not_verified(NotVerified::Unexplained, unexplained);
+        verification.complete &= unexplained == 0;
+        let explained = removed_unread.saturating_sub(unexplained);
+        let deleted =
+            explained.min(stored.absent.skipped * u64::from(stored.may_delete == Some(true)));
         verification.add_not_verified(NotVerified::Retention, deleted);
-        verification.add_not_verified(NotVerified::Compaction, removed - deleted);
+        verification.add_not_verified(NotVerified::Compaction, explained - deleted);
         for (missed, absent) in self.groups() {
-            let records = missed.without(&not_found).count().saturating_sub(stored.removed(absent));
+            let records =
+                missed.without(&not_found).count().saturating_sub(stored.possibly_removed(absent));
             // A truncated log reuses its offsets, and a consumer that is already past them skips
             // the new records.
             *match lost.count() + unidentified {
@@ -146,10 +158,13 @@ impl Partition<'_> {
 /// The offsets that consumers skipped after OFFSET_OUT_OF_RANGE, if retention can explain them.
 fn skipped_by_retention(found: &Measurements<'_>) -> u64 {
     let age_ms = u64::try_from(clock::unix_ms() - found.started_unix_ms).unwrap_or(0);
-    let of_first_topic = Retention::of(&found.topic_settings).may_delete(age_ms * 1_000_000);
-    let may_delete =
-        |slot| found.reread.partitions.get(slot).map_or(of_first_topic, |one| one.may_delete);
-    let explained = found.received.absent.iter().filter(|((_, slot), _)| may_delete(slot));
+    let first_topic = Retention::of(&found.topic_settings);
+    let may_delete = |slot: &usize| match found.reread.partitions.get(slot) {
+        Some(stored) => stored.may_delete,
+        None => first_topic.may_delete(age_ms * 1_000_000, written_bytes(&found.produced, *slot)),
+    };
+    let explained =
+        found.received.absent.iter().filter(|((_, slot), _)| may_delete(slot) == Some(true));
     explained.map(|(_, absent)| absent.skipped).sum()
 }
 

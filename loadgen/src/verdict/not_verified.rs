@@ -16,6 +16,7 @@ pub(crate) enum NotVerified {
     Unconfirmed,
     Retention,
     Compaction,
+    Unexplained,
 }
 
 impl NotVerified {
@@ -33,6 +34,11 @@ impl NotVerified {
             Self::Unconfirmed => "a leader did not confirm that it had processed all requests",
             Self::Retention => "retention deleted offsets before a consumer read them",
             Self::Compaction => "compaction removed offsets before a consumer read them",
+            Self::Unexplained => {
+                "their offsets are gone, and loadgen cannot tell whether the topic's settings allow \
+                 that; loadgen needs DescribeConfigs on the topic, and a retention.bytes that is -1 \
+                 or that the run exceeds"
+            }
         }
     }
 }

@@ -3,6 +3,7 @@
 use super::scenario::{BatchFault, Cleanup, Cluster, Period, Scenario, Stalled};
 use super::{check, plain_cluster, result_of, with};
 use serde_json::{Value, json};
+use wire::ApiKey;
 
 fn lagging(replication_lag: f64) -> Cluster {
     Cluster { brokers: 3, replication_lag, ..plain_cluster() }
@@ -46,6 +47,26 @@ fn removed_records_are_not_verified_and_hide_no_loss() {
                 check(1, &Scenario { late_after: Some(3.0), other_flags, ..with(cluster) });
             assert_eq!(lost_and_causes(&result).1, [cause]);
             assert_eq!(result["exit_code"], exit_code);
+        }
+    }
+}
+
+#[test]
+fn removed_records_never_pass_if_the_topic_settings_are_unknown() {
+    let run = |cleanup, denied, flags: &str| {
+        let cluster = Cluster { cleanup, is_cleanup_a_fault: true, denied, ..plain_cluster() };
+        let flags = format!("--rate 100 --key uniform:20 --assert lost==0 {flags}");
+        result_of(1, &flags, &with(cluster))
+    };
+    let denied = &[ApiKey::DescribeConfigs][..];
+    assert_eq!(run(None, denied, "--reread")["exit_code"], 0, "a healthy run needs no settings");
+    for cleanup in [Some(Cleanup::Delete), Some(Cleanup::Compact)] {
+        for flags in ["--late-groups 1 --late-after 3s", "--reread"] {
+            assert_eq!(run(cleanup, &[], flags)["exit_code"], 3);
+            let result = run(cleanup, denied, flags);
+            assert_eq!(lost_and_causes(&result), (0, vec!["unexplained"]));
+            assert_eq!(result["objectives"][0]["outcome"], "INCONCLUSIVE");
+            assert_eq!(result["exit_code"], 7);
         }
     }
 }

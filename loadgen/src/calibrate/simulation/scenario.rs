@@ -1,6 +1,7 @@
 //! The load, the cluster and the disturbances of one simulated run, which a seed chooses.
 
 use runtime::random::Random;
+use wire::ApiKey;
 
 /// The requests that a stalled broker does not process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +80,10 @@ pub(super) struct Cluster {
     pub(super) hides_log_end: bool,
     /// The number of offsets that a consumer's first fetch from a partition leaves out.
     pub(super) withheld: i64,
+    /// Whether `cleanup` happens although the topic's settings rule it out, which loses records.
+    pub(super) is_cleanup_a_fault: bool,
+    /// The requests that the principal's ACLs do not allow.
+    pub(super) denied: &'static [ApiKey],
 }
 
 impl Cluster {

@@ -222,13 +222,17 @@ impl Stub {
     }
 
     fn settings(&self) -> DescribeConfigsResponse {
-        let (policy, ms) = match self.cluster.cleanup {
+        let (policy, ms) = match self.cluster.cleanup.filter(|_| !self.cluster.is_cleanup_a_fault) {
             None => ("delete", "604800000"),
             Some(Cleanup::Delete) => ("delete", "500"),
             Some(Cleanup::Compact) => ("compact", "604800000"),
         };
         let mut response = DescribeConfigsResponse::default();
         response.results.resize_with(1, Default::default);
+        if self.cluster.denied.contains(&ApiKey::DescribeConfigs) {
+            response.results[0].error_code = ErrorCode::TopicAuthorizationFailed.code();
+            return response;
+        }
         let all = [("cleanup.policy", policy), ("retention.ms", ms), ("retention.bytes", "-1")];
         response.results[0].configs.resize_with(all.len(), Default::default);
         for (entry, (name, value)) in response.results[0].configs.iter_mut().zip(all) {
