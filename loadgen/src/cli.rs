@@ -19,7 +19,7 @@ use std::io::Write as _;
 /// Exit codes: 0 success; 1 usage error; 2 objective (--assert) missed; 3 records lost, duplicated,
 /// reordered or corrupt; 4 invalid run (the generator was the bottleneck, the rate was not reached,
 /// or consumers fell behind); 5 cluster unreachable or rejecting the load; 6 regression found by compare; 7
-/// objective inconclusive; 8 failure of loadgen or an agent; 130 interrupted.
+/// inconclusive, because evidence is missing; 8 failure of loadgen or an agent; 130 interrupted.
 #[derive(Parser, Debug)]
 #[command(
     name = "loadgen",

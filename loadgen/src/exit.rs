@@ -48,7 +48,7 @@ impl ExitStatus {
             Self::Invalid => "INVALID RUN",
             Self::Unreachable => "THE CLUSTER DOES NOT ANSWER",
             Self::Regression => "REGRESSION",
-            Self::Inconclusive => "AN OBJECTIVE CANNOT BE JUDGED",
+            Self::Inconclusive => "INCONCLUSIVE",
             Self::OwnFailure => "LOADGEN'S OWN SIDE FAILED",
             Self::Interrupted => "interrupted; the figures cover what ran",
         }

@@ -1,6 +1,6 @@
 //! State that all commands share: the runtime thread and the Ctrl-C flag.
 
-use crate::exit::{ExitStatus, Failure};
+use crate::exit::Failure;
 use crate::options::io;
 use crate::terminal::status;
 use runtime::clock::Nanos;
@@ -80,9 +80,9 @@ impl Session {
 }
 
 /// Runs a command on a runtime on this thread, with a handler for Ctrl-C.
-pub(crate) fn on_runtime<F: Future<Output = Result<ExitStatus, Failure>>>(
+pub(crate) fn on_runtime<T, F: Future<Output = Result<T, Failure>>>(
     command: impl FnOnce(Session) -> F,
-) -> Result<ExitStatus, Failure> {
+) -> Result<T, Failure> {
     let signals = StopSignals::listen().map_err(|error| Failure::usage(error.to_string()))?;
     let _ = process::raise_open_files();
     let runtime = Runtime::new(Io::Host).map_err(|error| Failure::own(io::explain(&error)))?;

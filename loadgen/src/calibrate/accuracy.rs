@@ -12,6 +12,7 @@ use crate::secure_channel::Secret;
 use crate::session::Session;
 use crate::statistics::median;
 use crate::terminal::print_line;
+use crate::verdict::gate::Verdict;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
@@ -114,7 +115,7 @@ pub(super) async fn run(
     only: &str,
     session: &Session,
     output: &Output,
-) -> Result<ExitStatus, Failure> {
+) -> Result<Verdict, Failure> {
     let mut cases = cases::all();
     let names: Vec<_> = cases.iter().map(|case| case.name).collect();
     cases.retain(|case| case.name.contains(only));
@@ -139,7 +140,7 @@ pub(super) async fn run(
             let agents = has_agents.then(|| (addresses.clone(), secret.clone()));
             figures = check(case, agents, session, &dir).await?;
             if session.is_interrupted() {
-                return Ok(ExitStatus::Interrupted);
+                return Ok(Verdict::interrupted());
             }
         }
         let missed: Vec<_> = figures.iter().filter(|one| !one.is_right).collect();
@@ -154,6 +155,15 @@ pub(super) async fn run(
         all.push(json!({ "case": name, "attempts": attempts, "figures": figures }));
     }
     let json = json!({ "format": "weir-loadgen-accuracy", "format_version": 1, "cases": all });
-    output.write("accuracy.json", &pretty(&json))?;
-    Ok(if wrong == 0 { ExitStatus::Success } else { ExitStatus::Invalid })
+    let verdict = verdict(wrong == 0);
+    output.write("accuracy.json", &pretty(&verdict.add_to(json)))?;
+    Ok(verdict)
+}
+
+/// The verdict of a self-test.
+pub(super) fn verdict(is_accurate: bool) -> Verdict {
+    match is_accurate {
+        true => Verdict::new(ExitStatus::Success, "Every figure has its known value."),
+        false => Verdict::shortfall("A figure differs from its known value."),
+    }
 }

@@ -3,7 +3,7 @@
 
 use crate::calibrate::accuracy;
 use crate::calibrate::sink::{Sink, Stall};
-use crate::exit::{ExitStatus, Failure};
+use crate::exit::Failure;
 use crate::numbers::thousands;
 use crate::options::flags::parse_run;
 use crate::report::output::{Output, pretty};
@@ -11,6 +11,7 @@ use crate::run::execute::execute;
 use crate::run::target::Target;
 use crate::session::Session;
 use crate::statistics::median;
+use crate::verdict::gate::Verdict;
 use crate::verdict::result::RunResult;
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -92,7 +93,7 @@ fn ceilings_of(measured: &[(u32, bool, Vec<RunResult>)]) -> Vec<Ceiling> {
         .collect()
 }
 
-pub(crate) async fn run(args: SelftestArgs, session: Session) -> Result<ExitStatus, Failure> {
+pub(crate) async fn run(args: SelftestArgs, session: Session) -> Result<Verdict, Failure> {
     let output = Output::create(args.output.as_deref(), "selftest")?;
     match &args.accuracy {
         Some(only) => {
@@ -102,17 +103,13 @@ pub(crate) async fn run(args: SelftestArgs, session: Session) -> Result<ExitStat
     }
 }
 
-async fn speed(
-    args: &SelftestArgs,
-    session: Session,
-    output: &Output,
-) -> Result<ExitStatus, Failure> {
+async fn speed(args: &SelftestArgs, session: Session, output: &Output) -> Result<Verdict, Failure> {
     let mut ceilings: Vec<(u32, bool, Vec<RunResult>)> =
         vec![(100, true, vec![]), (100, false, vec![]), (1024, true, vec![])];
     for round in 0..args.rounds {
         for (bytes, timed, results) in &mut ceilings {
             if session.is_interrupted() {
-                return Ok(ExitStatus::Interrupted);
+                return Ok(Verdict::interrupted());
             }
             let timing = if *timed { "" } else { "--without-timing" };
             let flags = format!("{CEILING_FLAGS} --record-size {bytes} {timing}");
@@ -123,6 +120,9 @@ async fn speed(
     }
     let ceilings = ceilings_of(&ceilings);
     let stalled = against_sink(STALL_FLAGS, Some(STALL), &session, output, "stall").await?;
+    if session.is_interrupted() {
+        return Ok(Verdict::interrupted());
+    }
     let (p90, p99) = (stalled.latency.produce.p90_ms, stalled.latency.produce.p99_ms);
     let within = |found: Option<f64>, (low, high): (f64, f64)| {
         found.is_some_and(|ms| low <= ms && ms <= high)
@@ -130,9 +130,9 @@ async fn speed(
     let is_accurate = within(p90, STALL_P90_MS) && within(p99, STALL_P99_MS);
     let measuring = match &ceilings[..] {
         [timed, untimed, ..] => {
-            timed.cpu_s_per_million_records / untimed.cpu_s_per_million_records - 1.0
+            Some(timed.cpu_s_per_million_records / untimed.cpu_s_per_million_records - 1.0)
         }
-        _ => 0.0,
+        _ => None,
     };
     let mut text = String::new();
     for ceiling in ceilings.iter().filter(|ceiling| ceiling.timed) {
@@ -145,10 +145,12 @@ async fn speed(
             thousands(ceiling.records_per_core_s)
         );
     }
-    text += &format!(
-        "latency measurement uses {:.1} % of the generator's CPU with 100 B records\n",
-        measuring * 100.0
-    );
+    text.extend(measuring.map(|share| {
+        format!(
+            "latency measurement uses {:.1} % of the generator's CPU with 100 B records\n",
+            share * 100.0
+        )
+    }));
     let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.0}"));
     text += &format!(
         "1 s stall in a 4 s run: produce p90 {} ms (expected 600), p99 {} ms (expected 960), max \
@@ -164,8 +166,9 @@ async fn speed(
         "ceilings": ceilings, "measuring_share": measuring,
         "stall": { "p90_ms": p90, "p99_ms": p99, "max_ms": stalled.latency.produce.max_ms, "honest": is_accurate },
     });
-    output.write("selftest.json", &pretty(&json))?;
+    let verdict = accuracy::verdict(is_accurate);
+    output.write("selftest.json", &pretty(&verdict.add_to(json)))?;
     output.write("report.txt", &text)?;
     let _ = std::io::stdout().write_all(text.as_bytes());
-    Ok(if is_accurate { ExitStatus::Success } else { ExitStatus::Invalid })
+    Ok(verdict)
 }

@@ -1,9 +1,10 @@
-//! What the experiments share: the dry run, progress lines, warnings and the JUnit file.
+//! What the experiments share: the dry run, progress lines and warnings.
 
 use crate::exit::{ExitStatus, Failure};
 use crate::options::args::Args;
 use crate::options::flags::Variant;
 use crate::redaction;
+use crate::report::ending::Ending;
 use crate::report::experiment::caveats;
 use crate::report::experiment::measures::Measure;
 use crate::terminal::{self, print_lines, print_status};
@@ -14,14 +15,14 @@ use model::text::redacted;
 pub(super) fn dry_run<'r>(
     summary: &str,
     runs: impl IntoIterator<Item = (String, &'r Variant)>,
-) -> Result<ExitStatus, Failure> {
+) -> Result<Ending, Failure> {
     let mut text = format!("{summary}\n");
     for (name, run) in runs {
         run.args.check_dry_run().map_err(|why| Failure::usage(format!("{name}: {why}")))?;
         text += &format!("\n{}\n{}", redacted(&name), run.args.outline());
     }
     print_lines(&text);
-    Ok(ExitStatus::Success)
+    Ok(ExitStatus::Success.into())
 }
 
 /// Prints a line of progress, unless `--quiet` is set.
@@ -46,18 +47,4 @@ pub(super) fn run_line(run: &RunResult) -> String {
 pub(super) fn warnings() -> Vec<String> {
     let sentence = |warning: &String| format!("Warning: {}.", redaction::message(warning));
     terminal::warnings().iter().map(sentence).collect()
-}
-
-/// The reason why an experiment ended early, as a sentence for its report.
-pub(super) fn failed_start(failure: &Failure) -> String {
-    format!("A run could not start: {}", redaction::message(&failure.message))
-}
-
-/// Writes the file of `--junit`, with one test suite for each named run.
-pub(super) fn write_junit<'r>(
-    base: &Args,
-    runs: impl IntoIterator<Item = (String, &'r RunResult)>,
-) -> Result<(), Failure> {
-    let Some(path) = &base.junit else { return Ok(()) };
-    crate::report::junit::write(path, &runs.into_iter().collect::<Vec<_>>())
 }

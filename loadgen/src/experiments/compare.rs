@@ -5,17 +5,18 @@
 //! measurement is repeated; overload and loss are results. The report shows the ratio of the
 //! medians with a bootstrap interval. A difference is significant if the interval excludes 1 and a
 //! rank test, corrected for multiple comparisons, agrees. A comparison of A with itself shows the
-//! noise.
+//! noise. The comparison passes only if every interval rules out a regression.
 
-use crate::exit::{ExitStatus, Failure};
+use crate::exit::Failure;
 use crate::experiments::batch;
 use crate::experiments::compare_report::Comparison;
-use crate::experiments::differences::{Compared, ROUNDS_MIN, compare_all};
+use crate::experiments::differences::{ROUNDS_MIN, compare_all};
 use crate::experiments::held::Held;
 use crate::experiments::tally::Tally;
 use crate::options::applicability;
 use crate::options::args::Args;
 use crate::options::flags::Variant;
+use crate::report::ending::Ending;
 use crate::report::experiment::point::{Point, Run};
 use crate::report::output::Output;
 use crate::run::execute::execute;
@@ -51,7 +52,7 @@ fn percentage(text: &str) -> Result<f64, String> {
     parsed.ok_or_else(|| "expected a percentage of at least 0".to_owned())
 }
 
-pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatus, Failure> {
+pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<Ending, Failure> {
     let mut sides = [Variant::of_text(&args.run, &args.a)?, Variant::of_text(&args.run, &args.b)?];
     applicability::check_several(&args.run, &sides)?;
     let held = Held::apply(&args.run, &mut sides).await?;
@@ -66,7 +67,7 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatu
     let output = Output::create(args.run.output.as_deref(), "compare")?;
     if args.rounds < ROUNDS_MIN {
         status!(
-            "{} rounds show only a tendency; a significant result requires at least {ROUNDS_MIN}",
+            "{} rounds show only a tendency, so the comparison cannot pass; that takes {ROUNDS_MIN}",
             args.rounds
         );
     }
@@ -77,21 +78,7 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatu
     let tally = tally.map_err(|failure| failure.after_runs(has_loss))?;
     let rounds = points[0].runs.iter().zip(&points[1].runs).filter(|(a, _)| a.is_counted);
     let pairs: Vec<_> = rounds.map(|(a, b)| [&a.result, &b.result]).collect();
-    let runs = points.iter().enumerate().flat_map(|(at, Point { name, .. })| {
-        pairs.iter().zip(1..).map(move |(pair, number)| (format!("{name} run {number}"), pair[at]))
-    });
-    batch::write_junit(&args.run, runs)?;
     let compared = compare_all(&pairs, args.tolerance / 100.0);
-    let is_regression = compared.iter().any(|line| line.regression);
-    let ending = match tally.ending() {
-        _ if session.is_interrupted() => ExitStatus::Interrupted,
-        Some(ExitStatus::Inconclusive) | None if is_regression => ExitStatus::Regression,
-        Some(ending) => ending,
-        None if pairs.is_empty() => ExitStatus::Invalid,
-        None if pairs.len() < args.rounds.min(ROUNDS_MIN) as usize => ExitStatus::Inconclusive,
-        None if compared.iter().any(Compared::is_inconclusive) => ExitStatus::Inconclusive,
-        None => ExitStatus::Success,
-    };
     let comparison = Comparison {
         flags: [redacted(&args.a), redacted(&args.b)],
         tolerance_percent: args.tolerance,
@@ -100,10 +87,11 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatu
         points,
         tally,
         compared,
-        ending,
     };
-    comparison.write(&output)?;
-    Ok(ending)
+    let verdict = comparison.verdict(session.is_interrupted());
+    comparison.write(&verdict, &output)?;
+    let runs = comparison.points.iter().flat_map(Point::named_runs);
+    Ok(Ending::of(verdict, runs.map(|(name, run)| (name, &run.result))))
 }
 
 /// Runs both sides until enough rounds are valid. A run counts only if its whole round is valid.

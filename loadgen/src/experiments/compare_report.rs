@@ -2,7 +2,9 @@
 
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::batch;
-use crate::experiments::differences::{BETTER, Compared, ROUNDS_MIN, SIGNIFICANT, UNKNOWN, WORSE};
+use crate::experiments::differences::{
+    BETTER, Compared, ROUNDS_MIN, SAME, SIGNIFICANT, UNKNOWN, UNPROVED, WORSE,
+};
 use crate::experiments::held::Held;
 use crate::experiments::tally::Tally;
 use crate::numbers::{counted, rounded};
@@ -14,6 +16,7 @@ use crate::report::experiment::point::{Point, main_lag, main_latency};
 use crate::report::html::Html;
 use crate::report::output::{Output, pretty};
 use crate::report::{html, markdown};
+use crate::verdict::gate::Verdict;
 use crate::verdict::result::{RunResult, Sample};
 use askama::Template;
 
@@ -29,7 +32,6 @@ pub(super) struct Comparison {
     pub(super) points: [Point; 2],
     pub(super) tally: Tally,
     pub(super) compared: Vec<Compared>,
-    pub(super) ending: ExitStatus,
 }
 
 #[derive(Template)]
@@ -41,8 +43,8 @@ struct Contents {
 }
 
 impl Comparison {
-    pub(super) fn write(&self, output: &Output) -> Result<(), Failure> {
-        let conclusion = self.conclusion();
+    pub(super) fn write(&self, verdict: &Verdict, output: &Output) -> Result<(), Failure> {
+        let conclusion = self.conclusion(verdict);
         let differ = self.first_runs().map(|(a, b)| differences(a, b)).unwrap_or_default();
         let json = serde_json::json!({
             "format": "weir-loadgen-compare", "format_version": 1,
@@ -54,13 +56,14 @@ impl Comparison {
             "compared": self.compared, "conclusion": conclusion, "held": self.held,
             "sides": self.points.each_ref().map(Point::json),
         });
-        output.write("compare.json", &pretty(&json))?;
+        output.write("compare.json", &pretty(&verdict.add_to(json)))?;
         let flags = self.flags.iter().map(|flags| match flags.trim() {
             "" => "no additional flags".to_owned(),
             flags => flags.to_owned(),
         });
         let document = Document {
             title: "loadgen compare",
+            verdict,
             conclusion: &conclusion,
             facts: ["A", "B"].into_iter().zip(flags).chain(self.held.facts()).collect(),
             points: &self.points,
@@ -89,51 +92,67 @@ impl Comparison {
         self.compared.iter().filter(|row| !row.informational && row.verdict == verdict).collect()
     }
 
-    /// The exit status in words, and whether it is good.
-    fn headline(&self) -> (String, Option<bool>) {
-        let [is_better, is_worse] = [BETTER, WORSE].map(|of| !self.with_verdict(of).is_empty());
-        let bad = |text: &str| (text.to_owned(), Some(false));
-        let open = |why: &str| (format!("The comparison is inconclusive, because {why}."), None);
-        // A side that did not carry its load is no good result, even if the other one was worse.
-        let good = |text: &str| match self.points[1].failure() {
-            None => (format!("{text}."), Some(true)),
-            Some(caveat) => (format!("{text}, but B has a caveat: {}.", caveat.label()), None),
+    /// B passes only if the runs passed, and enough rounds rule out a regression in every metric.
+    pub(super) fn verdict(&self, is_interrupted: bool) -> Verdict {
+        let open = |status, why: &str| {
+            Verdict::new(status, format!("The comparison is inconclusive, because {why}."))
         };
-        let tolerance = format!("the tolerance of {} %", self.tolerance_percent);
-        match self.ending {
-            ExitStatus::RecordsLostOrRepeated => {
-                bad("Records were lost, duplicated, reordered or corrupt.")
+        let (rounds, tolerance) =
+            (self.rounds, format!("the tolerance of {} %", self.tolerance_percent));
+        let has = |of: fn(&Compared) -> bool| self.compared.iter().any(of);
+        let of_metrics = if is_interrupted {
+            open(ExitStatus::Interrupted, "it was interrupted")
+        } else if has(|row| row.regression) {
+            let reason = format!("B is a regression: it is worse than A by more than {tolerance}.");
+            Verdict::new(ExitStatus::Regression, reason)
+        } else if rounds == 0 {
+            open(ExitStatus::Invalid, "no round had two valid runs")
+        } else if rounds < ROUNDS_MIN as usize {
+            let why = format!("it has {rounds} of the {ROUNDS_MIN} valid rounds that it needs");
+            open(ExitStatus::Inconclusive, &why)
+        } else if has(Compared::is_inconclusive) {
+            open(
+                ExitStatus::Inconclusive,
+                &format!("a regression beyond {tolerance} is not ruled out"),
+            )
+        } else {
+            Verdict::new(ExitStatus::Success, self.differences_within(&tolerance))
+        };
+        // The tally decides about the runs that fell behind, and about the invalid ones.
+        let of_runs = self.points.iter().flat_map(Point::verdicts);
+        let of_runs = of_runs.filter(|run| run.status() != ExitStatus::Invalid && rounds > 0);
+        let all = [of_metrics.clone()].into_iter().chain(self.tally.verdict()).chain(of_runs);
+        Verdict::worst(all).unwrap_or(of_metrics)
+    }
+
+    /// The headline of a comparison that passed.
+    fn differences_within(&self, tolerance: &str) -> String {
+        match [BETTER, WORSE].map(|of| !self.with_verdict(of).is_empty()) {
+            [true, true] => {
+                format!("B is partly better and partly worse than A, within {tolerance}.")
             }
-            ExitStatus::Regression if self.compared.iter().any(|row| row.regression) => {
-                bad(&format!("B is a regression: it is worse than A by more than {tolerance}."))
-            }
-            ExitStatus::Regression => bad("B is a regression: it fell behind more often than A."),
-            ExitStatus::Interrupted => open("it was interrupted"),
-            _ if self.rounds == 0 => open("no round had two valid runs"),
-            _ if self.rounds < ROUNDS_MIN as usize => open(&format!(
-                "it has {} of the {ROUNDS_MIN} valid rounds that it needs",
-                self.rounds
-            )),
-            _ if self.tally.ending().is_some() => {
-                open("B fell behind more often, perhaps by chance")
-            }
-            ExitStatus::Inconclusive => open("some figures are only bounds"),
-            _ if is_worse => {
-                let gain = if is_better { "partly better and partly " } else { "" };
-                (
-                    format!(
-                        "B is {gain}worse than A, with no proven regression beyond {tolerance}."
-                    ),
-                    None,
-                )
-            }
-            _ if is_better => good("B is better than A"),
-            _ => good("A and B show no significant difference"),
+            [false, true] => format!("B is worse than A, but within {tolerance}."),
+            [true, false] => "B is better than A.".to_owned(),
+            [false, false] => "A and B show no significant difference.".to_owned(),
         }
     }
 
-    fn conclusion(&self) -> Conclusion {
-        let (headline, is_good) = self.headline();
+    /// Names the metrics whose measured interval reaches beyond the tolerance, with the remedy.
+    fn wide_intervals(&self) -> Option<String> {
+        let wide =
+            self.compared.iter().filter(|row| row.is_inconclusive() && row.verdict != UNKNOWN);
+        let wide: Vec<_> =
+            wide.map(|row| format!("{} ({:.2} to {:.2})", row.metric, row.low, row.high)).collect();
+        (!wide.is_empty() && self.rounds >= ROUNDS_MIN as usize).then(|| {
+            format!(
+                "These intervals of B/A do not rule out a regression: {}. Raise --rounds, --duration \
+                 or --tolerance.",
+                wide.join(", ")
+            )
+        })
+    }
+
+    fn conclusion(&self, verdict: &Verdict) -> Conclusion {
         let mut details = self.tally.findings();
         let figures = |row: &&Compared| {
             let ([a, b], (_, unit)) =
@@ -157,6 +176,7 @@ impl Comparison {
             details
                 .extend((!rows.is_empty()).then(|| format!("{start} {}.{end}", rows.join(", "))));
         }
+        details.extend(self.wide_intervals());
         details.extend(self.medians());
         for side in self.points.iter().filter(|side| !side.caveats().is_empty()) {
             details.push(format!("Caveats of {}: {}.", side.name, side.caveat_labels()));
@@ -166,7 +186,7 @@ impl Comparison {
             details.push(text.to_owned());
         }
         details.extend(batch::warnings());
-        Conclusion { headline, details, is_good }
+        Conclusion { headline: verdict.reason().to_owned(), details }
     }
 
     /// The throughput, the latency and the lag of both sides, whether or not they differ.
@@ -215,7 +235,11 @@ impl Comparison {
                 match row.verdict.as_str() {
                     _ if row.informational => INFORMATIONAL.to_owned(),
                     verdict if row.regression => format!("{verdict} (regression)"),
-                    "~" => "not significant".to_owned(),
+                    SAME if row.may_regress => "not significant (may be a regression)".to_owned(),
+                    SAME => "not significant".to_owned(),
+                    verdict @ (WORSE | UNPROVED) if row.may_regress => {
+                        format!("{verdict} (may be a regression)")
+                    }
                     verdict => verdict.to_owned(),
                 },
             ]

@@ -2,7 +2,7 @@
 //!
 //! A figure is known only between two bounds if loadgen's own delay or CPU limited it, or if records
 //! are missing from it. A difference is proven if it holds for the bounds that favour it least. If
-//! the other bounds would be a regression, the metric's verdict is unknown.
+//! the other bounds could be a regression, the metric's verdict is unknown.
 
 use crate::report::experiment::measures::{Bound, Measure, Reading};
 use crate::statistics::{bootstrap, holm, mann_whitney, median};
@@ -15,6 +15,10 @@ pub(super) const SIGNIFICANT: f64 = 0.05;
 pub(super) const UNKNOWN: &str = "unknown";
 pub(super) const BETTER: &str = "B better";
 pub(super) const WORSE: &str = "B worse";
+pub(super) const SAME: &str = "~";
+/// The measured values differ significantly, but not all values within their bounds do.
+pub(super) const UNPROVED: &str = "within the bounds";
+const TOO_FEW: &str = "too few rounds";
 
 /// A metric on which the two sides are compared, with its name.
 type Metric = (&'static str, Measure);
@@ -50,9 +54,12 @@ pub(super) struct Compared {
     /// The ratio of A's odd runs to its even runs, which shows the effect of noise alone.
     pub(super) noise: f64,
     pub(super) p: f64,
-    /// "B better", "B worse", "~" (no significant difference), "too few rounds" or "unknown".
+    /// "B better", "B worse", "~" (no significant difference), "within the bounds", "too few rounds"
+    /// or "unknown".
     pub(super) verdict: String,
     pub(super) regression: bool,
+    /// Whether the interval, with the bounds that favour B least, reaches beyond the tolerance.
+    pub(super) may_regress: bool,
     /// Whether `a` and `b` are upper bounds, because loadgen's own delay dominated a run.
     pub(super) upper_bounds: [bool; 2],
     /// Whether `a` and `b` are lower bounds, because records were missing or loadgen was the limit.
@@ -66,10 +73,14 @@ pub(super) struct Compared {
 }
 
 impl Compared {
-    /// Whether this metric makes the whole comparison inconclusive. Runs of fewer than 10,000
-    /// records have no p99.9, so that percentile can only add a regression.
+    /// Whether this metric neither proves nor rules out a regression. Runs of fewer than 10,000
+    /// records have no p99.9, so that percentile may be missing from some rounds.
     pub(super) fn is_inconclusive(&self) -> bool {
-        self.verdict == UNKNOWN && self.measure != Measure::EndToEnd("p99.9")
+        match self.verdict.as_str() {
+            _ if self.informational || self.regression => false,
+            TOO_FEW => self.measure != Measure::EndToEnd("p99.9"),
+            _ => self.may_regress,
+        }
     }
 }
 
@@ -86,13 +97,15 @@ fn compare(&(name, measure): &Metric, a: &[f64], b: &[f64], tolerance: f64, p: f
     let differs = p < SIGNIFICANT && (low > 1.0 || high < 1.0);
     let worse = if measure.more_is_better() { ratio < 1.0 } else { ratio > 1.0 };
     let verdict = match (a.len() < ROUNDS_MIN as usize, differs) {
-        (true, _) => "too few rounds",
-        (false, false) => "~",
+        (true, _) => TOO_FEW,
+        (false, false) => SAME,
         (false, true) if worse => WORSE,
         (false, true) => BETTER,
     };
-    let beyond =
-        if measure.more_is_better() { high < 1.0 - tolerance } else { low > 1.0 + tolerance };
+    let is_beyond = |ratio: f64| match measure.more_is_better() {
+        true => ratio < 1.0 - tolerance,
+        false => ratio > 1.0 + tolerance,
+    };
     Compared {
         metric: name.to_owned(),
         a: median(a),
@@ -105,8 +118,10 @@ fn compare(&(name, measure): &Metric, a: &[f64], b: &[f64], tolerance: f64, p: f
         verdict: verdict.to_owned(),
         regression: !is_informational(measure)
             && differs
-            && beyond
+            && is_beyond(low)
+            && is_beyond(high)
             && a.len() >= ROUNDS_MIN as usize,
+        may_regress: !is_informational(measure) && (is_beyond(low) || is_beyond(high)),
         upper_bounds: [false; 2],
         lower_bounds: [false; 2],
         informational: is_informational(measure),
@@ -168,11 +183,15 @@ pub(super) fn compare_all(pairs: &[[&RunResult; 2]], tolerance: f64) -> Vec<Comp
         if values(&rounds[at], Some(0)) == values(&rounds[at], Some(1)) {
             continue;
         }
-        row.regression = best.regression;
+        let is_hidden =
+            worst.regression && !best.regression || worst.may_regress && !row.may_regress;
+        (row.regression, row.may_regress) = (best.regression, worst.may_regress);
         row.verdict = match (best.verdict.as_str(), worst.verdict.as_str()) {
-            _ if worst.regression && !best.regression => UNKNOWN,
-            (proven @ (WORSE | "too few rounds"), _) | (_, proven @ BETTER) => proven,
-            _ => "~",
+            (TOO_FEW, _) => TOO_FEW,
+            _ if is_hidden => UNKNOWN,
+            (proven @ WORSE, _) | (_, proven @ BETTER) => proven,
+            _ if row.verdict != SAME => UNPROVED,
+            _ => SAME,
         }
         .to_owned();
     }
@@ -224,6 +243,21 @@ mod tests {
             };
             assert_eq!(verdict(Measure::Produce("p50"), open).0, expected);
         }
+    }
+
+    #[test]
+    fn metric_passes_only_if_its_interval_rules_out_a_regression() {
+        let a = [10.0, 10.1, 10.2, 10.3, 10.4, 10.5];
+        let is_inconclusive = |metric, b: &[f64]| {
+            let row = compare(metric, &a, b, 0.1, mann_whitney(&a, b));
+            assert!(!row.regression, "{row:?}");
+            row.is_inconclusive()
+        };
+        let (rate, latency) = (&METRICS[0], &METRICS[1]);
+        assert!(is_inconclusive(latency, &[10.6, 10.8, 13.0, 15.0, 19.0, 21.0]));
+        assert!(is_inconclusive(rate, &[5.0, 6.0, 10.0, 10.1, 10.6, 10.7]));
+        assert!(!is_inconclusive(latency, &[10.6, 10.6, 10.7, 10.7, 10.8, 10.8]));
+        assert!(!is_inconclusive(latency, &[5.0, 6.0, 10.0, 10.1, 10.6, 10.7]));
     }
 
     fn noisy(random: &mut Random, level: f64) -> f64 {

@@ -10,15 +10,18 @@ use crate::options::args::{Acks, Args};
 use crate::options::flags::Variant;
 use crate::options::given::is_typed;
 use crate::redaction;
+use crate::report::ending::Ending;
 use crate::report::experiment::caveats;
 use crate::report::experiment::document::all_facts;
 use crate::report::experiment::measures::Measure;
 use crate::report::experiment::point::Run;
 use crate::report::output::{Output, pretty};
+use crate::report::summary::objective_line;
 use crate::report::{html, markdown};
 use crate::run::execute::execute;
 use crate::run::target::Target;
 use crate::session::Session;
+use crate::verdict::gate::Verdict;
 use crate::verdict::result::RunResult;
 use model::text::redacted;
 
@@ -94,17 +97,42 @@ impl Cell {
     }
 }
 
-/// The exit status for all combinations together.
-fn exit_status(cells: &[Cell], brokers: u32) -> ExitStatus {
-    let all: Vec<Option<u64>> =
-        cells.iter().flat_map(|cell| cell.guarantee_violations(brokers)).collect();
-    if all.iter().flatten().any(|wrong| *wrong > 0) {
-        ExitStatus::RecordsLostOrRepeated
-    } else if all.contains(&None) {
-        ExitStatus::Invalid
-    } else {
-        ExitStatus::Success
-    }
+/// The verdict on the guarantees of all combinations, unless each of them was proved to hold.
+fn broken_guarantee(cells: &[Cell], brokers: u32) -> Option<Verdict> {
+    let verdict = |(cell, wrong): (&Cell, Option<u64>)| {
+        let verdict = match wrong {
+            Some(0) => return None,
+            Some(_) => Verdict::new(
+                ExitStatus::RecordsLostOrRepeated,
+                "records did not survive a fault that these settings promise to survive",
+            ),
+            None => Verdict::new(
+                ExitStatus::Invalid,
+                "a fault was not injected, or its verification is incomplete",
+            ),
+        };
+        Some(verdict.named(&format!("acks={} with weir.durability={}", cell.acks, cell.level)))
+    };
+    let all =
+        cells.iter().flat_map(|cell| cell.guarantee_violations(brokers).map(move |of| (cell, of)));
+    Verdict::worst(all.filter_map(verdict))
+}
+
+/// The verdicts that the runs add to those on the guarantees. A run without a fault must pass. A
+/// fault may cause an outage, and a loss that the settings allow, but no missed objective.
+fn verdicts_of(runs: &[Run]) -> impl Iterator<Item = Verdict> {
+    runs.iter().filter_map(|Run { directory, result, .. }| {
+        let verdict = match result.objectives.iter().find(|one| !one.is_met()) {
+            _ if result.options["fault"].as_array().is_some_and(Vec::is_empty) => {
+                Verdict::of_run(result)
+            }
+            Some(unmet) if unmet.has_failed() => {
+                Verdict::new(ExitStatus::ObjectiveMissed, objective_line(unmet))
+            }
+            unmet => Verdict::new(ExitStatus::Inconclusive, objective_line(unmet?)),
+        };
+        Some(verdict.named(directory))
+    })
 }
 
 /// The runs to perform for one combination of acks, durability level and keys: a run without a
@@ -209,7 +237,7 @@ fn combinations(base: &Args) -> Result<Vec<Combination>, Failure> {
     Ok(all)
 }
 
-pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitStatus, Failure> {
+pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<Ending, Failure> {
     let mut combinations = combinations(&args.run)?;
     let variants = combinations.iter_mut().flat_map(|one| &mut one.runs).map(|(_, run)| run);
     let held = Held::apply(&args.run, variants).await?;
@@ -245,18 +273,32 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitSt
         cells.push(cell);
     }
     let named: Vec<_> = results.iter().map(|run| (run.directory.clone(), &run.result)).collect();
+    let verdicts =
+        broken_guarantee(&cells, args.run.brokers).into_iter().chain(verdicts_of(&results));
+    let verdict = Verdict::worst(verdicts).unwrap_or_else(|| {
+        let proved = match args.run.bootstrap_server {
+            None => "Every combination carried its load, and kept the records that it promises to keep.",
+            Some(_) => "Every combination carried its load. loadgen injects no fault into an external cluster.",
+        };
+        Verdict::new(ExitStatus::Success, proved)
+    });
+    let has_loss = verdict.status() == ExitStatus::RecordsLostOrRepeated;
+    let ended = ended.map_err(|failure| failure.after_runs(has_loss));
+    let verdict = match &ended {
+        Err(failure) => Verdict::of_error(failure).named("A run could not start"),
+        Ok(()) if session.is_interrupted() => {
+            let total: usize = combinations.iter().map(|one| one.runs.len()).sum();
+            let signal =
+                format!("A signal interrupted the command in run {} of {total}.", named.len());
+            Verdict::new(ExitStatus::Interrupted, signal)
+        }
+        Ok(()) => verdict,
+    };
     // A run that cannot start ends the command, but the finished runs keep their report.
     if ended.is_ok() || !cells.is_empty() {
-        let mut early_end = Vec::from_iter(ended.as_ref().err().map(batch::failed_start));
-        let total: usize = combinations.iter().map(|one| one.runs.len()).sum();
-        let signal = format!("A signal interrupted the command in run {} of {total}.", named.len());
-        early_end.extend(session.is_interrupted().then_some(signal));
-        report(&args, &cells, &held, &named, early_end, &output)?;
+        report(&args, &cells, &held, &named, &verdict, &output)?;
     }
-    let status = exit_status(&cells, args.run.brokers);
-    ended.map_err(|failure| failure.after_runs(status == ExitStatus::RecordsLostOrRepeated))?;
-    batch::write_junit(&args.run, named)?;
-    Ok(if session.is_interrupted() { ExitStatus::Interrupted } else { status })
+    ended.map(|()| Ending::of(verdict, named))
 }
 
 /// Performs the runs of one combination, until one cannot start or a signal arrives.
@@ -361,20 +403,20 @@ fn report(
     cells: &[Cell],
     held: &Held,
     runs: &[(String, &RunResult)],
-    early_end: Vec<String>,
+    verdict: &Verdict,
     output: &Output,
 ) -> Result<(), Failure> {
     let (head, rows) = (REPORT_COLUMNS, rows(args, cells));
     let facts = all_facts(runs.iter().map(|(_, run)| *run).collect(), &held.facts());
     let facts = facts.into_iter().map(|(name, text)| format!("{name}: {text}")).collect();
-    let remarks = [early_end, facts, batch::warnings(), caveats::grouped_notes(runs)].concat();
+    let remarks = [facts, batch::warnings(), caveats::grouped_notes(runs)].concat();
     let json = serde_json::json!({
         "format": "weir-loadgen-durability", "format_version": 2,
         "command": crate::run::environment::command(),
         "commit": crate::run::environment::commit(),
         "options": redaction::options(&args.run), "held": held, "cells": cells,
     });
-    output.write("durability.json", &pretty(&json))?;
+    output.write("durability.json", &pretty(&verdict.add_to(json)))?;
     let copies = match args.run.brokers {
         1 => "The test used one broker and replication factor 1.".to_owned(),
         brokers => format!(
@@ -391,6 +433,7 @@ fn report(
     let body = html::TablePage {
         heading: "loadgen durability",
         lead: "Performance and data loss for each durability setting. Latencies are in ms.",
+        banner: html::banner(verdict),
         table: html::table(&head, &rows),
         explanation: &notes,
         notes: html::list(&remarks),
@@ -398,7 +441,8 @@ fn report(
     };
     output.write("report.html", &html::page("loadgen durability", "", body))?;
     let text = format!(
-        "### loadgen durability\n\n{}\n{notes}\n\n{}",
+        "### loadgen durability\n\n**{}**\n\n{}\n{notes}\n\n{}",
+        markdown::escape(&verdict.to_string()),
         markdown::table(&head, &rows),
         markdown::list(&remarks)
     );
@@ -433,7 +477,9 @@ mod tests {
     fn data_loss_fails_only_combinations_that_guarantee_durability() {
         let lost = |acks, level, by_kill, by_power_cut, brokers| {
             let wrong = vec![Some(by_kill), Some(by_power_cut)];
-            let ending = exit_status(&[Cell { acks, level, wrong, ..Cell::default() }], brokers);
+            let cells = [Cell { acks, level, wrong, ..Cell::default() }];
+            let ending =
+                broken_guarantee(&cells, brokers).map_or(ExitStatus::Success, |it| it.status());
             assert_ne!(ending, ExitStatus::Invalid, "every violation count is known");
             ending == ExitStatus::RecordsLostOrRepeated
         };
@@ -446,6 +492,6 @@ mod tests {
         assert!(lost("all", "disk", 1, 0, 3) && lost("all", "disk", 0, 1, 3));
         let unknown =
             Cell { acks: "all", level: "disk", wrong: vec![Some(0), None], ..Cell::default() };
-        assert_eq!(exit_status(&[unknown], 1), ExitStatus::Invalid);
+        assert_eq!(broken_guarantee(&[unknown], 1).unwrap().status(), ExitStatus::Invalid);
     }
 }

@@ -5,15 +5,17 @@ use crate::experiments::batch;
 use crate::options::args::Args;
 use crate::options::flags::Variant;
 use crate::options::{applicability, faults};
+use crate::report::ending::Ending;
 use crate::report::experiment::caveats;
 use crate::report::experiment::measures::Measure;
 use crate::report::multi_run::{NamedRun, overlay_charts};
-use crate::report::output::Output;
+use crate::report::output::{Output, pretty};
 use crate::report::{html, markdown, summary};
 use crate::run::execute::execute;
 use crate::run::target::Target;
 use crate::run::topics::SharedTopics;
 use crate::session::{Session, StartBarrier};
+use crate::verdict::gate::Verdict;
 use crate::verdict::result::{RunResult, ThrottleFound};
 use model::text::redacted;
 use std::cell::RefCell;
@@ -78,7 +80,7 @@ fn has_duplicate<'n>(mut names: impl Iterator<Item = &'n str>) -> bool {
 }
 
 /// Runs all workloads concurrently. Their measurements start at the same time.
-pub(crate) async fn run(args: MixArgs, session: Session) -> Result<ExitStatus, Failure> {
+pub(crate) async fn run(args: MixArgs, session: Session) -> Result<Ending, Failure> {
     let loads = args.variants()?;
     if args.run.dry_run {
         let summary = format!("{} loads run concurrently on one cluster.", loads.len());
@@ -122,26 +124,27 @@ pub(crate) async fn run(args: MixArgs, session: Session) -> Result<ExitStatus, F
         let result = result.map_err(|failure| failure.after_runs(has_loss))?;
         runs.push(NamedRun { name: redacted(text), result });
     }
-    report(&runs, &output)?;
-    batch::write_junit(&args.run, runs.iter().map(|run| (run.name.clone(), &run.result)))?;
-    let endings = runs.iter().map(|run| ExitStatus::from_code(run.result.exit_code));
-    Ok(endings.max_by_key(|ending| severity(*ending)).unwrap_or(ExitStatus::Success))
+    let verdicts = (1..)
+        .zip(&runs)
+        .map(|(number, run)| Verdict::of_run(&run.result).named(&format!("Load {number}")));
+    let verdict = Verdict::worst(verdicts)
+        .unwrap_or_else(|| Verdict::new(ExitStatus::Success, "Every load passed."));
+    report(&runs, &verdict, &output)?;
+    Ok(Ending::of(verdict, runs.iter().map(|run| (run.name.clone(), &run.result))))
 }
 
-/// Ranks an exit status. The command exits with the most severe status of its workloads.
-fn severity(ending: ExitStatus) -> usize {
-    const RISING: [ExitStatus; 5] = [
-        ExitStatus::Inconclusive,
-        ExitStatus::ObjectiveMissed,
-        ExitStatus::Invalid,
-        ExitStatus::Unreachable,
-        ExitStatus::RecordsLostOrRepeated,
-    ];
-    match ending {
-        ExitStatus::Success => 0,
-        ExitStatus::Interrupted => RISING.len() + 2,
-        other => RISING.iter().position(|known| *known == other).unwrap_or(RISING.len()) + 1,
-    }
+/// The contents of `mix.json`. The figures of a load are in the `result.json` of its directory.
+fn json_of(runs: &[NamedRun]) -> serde_json::Value {
+    let load = |(number, NamedRun { name, result }): (usize, &NamedRun)| {
+        let json = serde_json::json!({ "load": name, "directory": format!("load-{number}") });
+        Verdict::of_run(result).add_to(json)
+    };
+    serde_json::json!({
+        "format": "weir-loadgen-mix", "format_version": 1,
+        "command": crate::run::environment::command(),
+        "commit": crate::run::environment::commit(),
+        "loads": (1..).zip(runs).map(load).collect::<Vec<_>>(),
+    })
 }
 
 const HEAD: [&str; 10] = [
@@ -157,7 +160,7 @@ const HEAD: [&str; 10] = [
     "verdict",
 ];
 
-fn report(runs: &[NamedRun], output: &Output) -> Result<(), Failure> {
+fn report(runs: &[NamedRun], verdict: &Verdict, output: &Output) -> Result<(), Failure> {
     let row = |NamedRun { name, result }: &NamedRun| {
         let client_id = result.options.get("client-id").and_then(serde_json::Value::as_str);
         let seconds = |throttle: ThrottleFound| format!("{:.1}", throttle.total_ms as f64 / 1e3);
@@ -186,29 +189,17 @@ fn report(runs: &[NamedRun], output: &Output) -> Result<(), Failure> {
     let body = html::TablePage {
         heading: &format!("{} concurrent workloads", runs.len()),
         lead: &summary::cluster(&runs[0].result),
+        banner: html::banner(verdict),
         table: html::table(&HEAD, &rows),
         explanation: &note,
         notes: html::list(&notes),
         charts: overlay_charts(runs),
     };
     output.write("report.html", &html::page("loadgen: concurrent workloads", "", body))?;
-    let text = format!("{}\n{note}\n\n{}", markdown::table(&HEAD, &rows), markdown::list(&notes));
+    let (lead, table) = (markdown::escape(&verdict.to_string()), markdown::table(&HEAD, &rows));
+    let text = format!("**{lead}**\n\n{table}\n{note}\n\n{}", markdown::list(&notes));
+    output.write("mix.json", &pretty(&verdict.add_to(json_of(runs))))?;
     output.write("report.md", &text)?;
     crate::report::output::show(&text, output.dir());
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lost_records_are_more_severe_than_a_missed_objective() {
-        use ExitStatus::{
-            Interrupted, Invalid, ObjectiveMissed, OwnFailure, RecordsLostOrRepeated, Success,
-        };
-        let rising =
-            [Success, ObjectiveMissed, Invalid, RecordsLostOrRepeated, OwnFailure, Interrupted];
-        assert!(rising.windows(2).all(|pair| severity(pair[0]) < severity(pair[1])));
-    }
 }

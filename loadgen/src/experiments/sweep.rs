@@ -9,12 +9,14 @@ use crate::numbers::counted;
 use crate::options::args::Args;
 use crate::options::flags::{self, Variant};
 use crate::options::{applicability, given};
+use crate::report::ending::Ending;
 use crate::report::experiment::charts::Axis;
 use crate::report::experiment::point::{Point, Run};
 use crate::report::output::Output;
 use crate::run::execute::execute;
 use crate::run::target::Target;
 use crate::session::Session;
+use crate::verdict::gate::Verdict;
 use clap::ArgAction;
 use model::text::redacted;
 use runtime::random::Random;
@@ -178,7 +180,7 @@ async fn run_all(
     Ok(())
 }
 
-pub(crate) async fn run(args: SweepArgs, session: Session) -> Result<ExitStatus, Failure> {
+pub(crate) async fn run(args: SweepArgs, session: Session) -> Result<Ending, Failure> {
     let mut variants = variants(&args)?;
     let held = Held::apply(&args.run, &mut variants).await?;
     let labels = labels(&args.vary);
@@ -193,6 +195,14 @@ pub(crate) async fn run(args: SweepArgs, session: Session) -> Result<ExitStatus,
     let mut points: Vec<Point> = names.map(|name| Point { name, runs: Vec::new() }).collect();
     let ended = run_all(&args, &variants, &combinations, &mut points, &session, &output).await;
     let runs = || points.iter().flat_map(|point| &point.runs);
+    let has_loss = runs().any(|run| run.result.has_failed_verification());
+    let ended = ended.map_err(|failure| failure.after_runs(has_loss));
+    let verdict = match &ended {
+        Err(failure) => Verdict::of_error(failure),
+        Ok(()) if session.is_interrupted() => Verdict::interrupted(),
+        Ok(()) => Verdict::worst(points.iter().flat_map(Point::verdicts))
+            .unwrap_or_else(|| Verdict::new(ExitStatus::Success, "Every combination passed.")),
+    };
     // A run that cannot start ends the sweep, but the finished runs keep their report.
     if ended.is_ok() || runs().next().is_some() {
         let sweep = Sweep {
@@ -206,22 +216,13 @@ pub(crate) async fn run(args: SweepArgs, session: Session) -> Result<ExitStatus,
             combinations: &combinations,
             points: &points,
         };
-        sweep.write(ended.as_ref().err(), &output)?;
+        sweep.write(&verdict, &output)?;
     }
-    let has_loss = runs().any(|run| run.result.has_failed_verification());
-    ended.map_err(|failure| {
-        output.abandon();
-        failure.after_runs(has_loss)
-    })?;
+    ended.inspect_err(|_| output.abandon())?;
     let named = points.iter().flat_map(|Point { name, runs }| {
         runs.iter().zip(1..).map(move |(run, number)| (format!("{name} run {number}"), &run.result))
     });
-    batch::write_junit(&args.run, named)?;
-    Ok(match session.is_interrupted() {
-        true => ExitStatus::Interrupted,
-        false if has_loss => ExitStatus::RecordsLostOrRepeated,
-        false => ExitStatus::Success,
-    })
+    Ok(Ending::of(verdict, named))
 }
 
 #[cfg(test)]

@@ -68,9 +68,7 @@ pub(super) fn of(combinations: &[Combination], points: &[Point]) -> Conclusion {
         ));
     }
     details.extend((!limits.is_empty()).then(|| limits.join(" ")));
-    let is_bad = has_loss || passed.is_empty();
-    let is_good = (is_bad || passed.len() == points.len()).then_some(!is_bad);
-    Conclusion { headline, details, is_good }
+    Conclusion { headline, details }
 }
 
 /// One line for each caveat, with the combinations that have it.

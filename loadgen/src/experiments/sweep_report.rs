@@ -1,6 +1,6 @@
 //! The files of a sweep: its figures and caveats as JSON, CSV, SVG, Markdown and HTML.
 
-use crate::exit::{ExitStatus, Failure};
+use crate::exit::Failure;
 use crate::experiments::batch;
 use crate::experiments::held::Held;
 use crate::experiments::sweep_conclusion::{self, Combination};
@@ -15,6 +15,7 @@ use crate::report::experiment::measures::Measure;
 use crate::report::experiment::point::{FIGURES, Point};
 use crate::report::output::{Output, pretty};
 use crate::report::{csv, markdown, summary};
+use crate::verdict::gate::Verdict;
 use crate::verdict::result::RunResult;
 use serde_json::{Value, json};
 
@@ -29,10 +30,8 @@ pub(super) struct Sweep<'s> {
 }
 
 impl Sweep<'_> {
-    /// Writes all files. `error` is the reason why the sweep stopped early.
-    pub(super) fn write(&self, error: Option<&Failure>, output: &Output) -> Result<(), Failure> {
+    pub(super) fn write(&self, verdict: &Verdict, output: &Output) -> Result<(), Failure> {
         let mut conclusion = sweep_conclusion::of(self.combinations, self.points);
-        conclusion.details.extend(error.map(batch::failed_start));
         conclusion.details.extend(batch::warnings());
         let json = json!({
             "format": "weir-loadgen-sweep", "format_version": 1,
@@ -41,7 +40,7 @@ impl Sweep<'_> {
             "options": redaction::options(self.base),
             "conclusion": conclusion, "held": self.held, "points": self.json_points(),
         });
-        output.write("sweep.json", &pretty(&json))?;
+        output.write("sweep.json", &pretty(&verdict.add_to(json)))?;
         output.write("sweep.csv", &self.csv())?;
         output.write("chart.svg", &image::svg(&self.axes, self.points))?;
         let varied = self.axes.iter().map(|of| format!("{} = {}; ", of.name, of.values.join(", ")));
@@ -52,6 +51,7 @@ impl Sweep<'_> {
                       Values are the medians of the valid runs.";
         let document = Document {
             title: "loadgen sweep",
+            verdict,
             conclusion: &conclusion,
             facts,
             points: self.points,
@@ -113,10 +113,8 @@ impl Sweep<'_> {
                 (!mark.is_empty()).then(|| format!("{name} {mark}{number}"))
             });
             let notes = point.runs.iter().flat_map(|run| caveats::notes(&run.result));
-            // Scripts rely on the stored words of a failure, but a bare "fine" can be wrong.
-            let has_passed = worst.exit_code == ExitStatus::Success as i32;
             let mut row: Vec<String> = values.iter().map(|(_, value)| value.clone()).collect();
-            row.push(if has_passed { summary::verdict(worst) } else { &worst.verdict }.to_owned());
+            row.push(worst.verdict.clone());
             row.extend(FIGURES.map(|(of, ..)| number(of).unwrap_or_default()));
             row.extend([
                 point.caveat_labels(),
@@ -132,6 +130,7 @@ impl Sweep<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::exit::ExitStatus;
     use crate::options::flags::parse_run;
     use crate::report::experiment::point::Run;
     use runtime::fs::TemporaryDir;
@@ -161,7 +160,12 @@ mod tests {
             points: &points,
         };
         let dir = TemporaryDir::new(&std::env::temp_dir(), "sweep-report").unwrap();
-        sweep.write(None, &Output::create(Some(dir.path()), "sweep").unwrap()).unwrap();
+        sweep
+            .write(
+                &Verdict::new(ExitStatus::Success, ""),
+                &Output::create(Some(dir.path()), "sweep").unwrap(),
+            )
+            .unwrap();
         ["sweep.json", "sweep.csv", "report.md", "chart.svg", "report.html"]
             .map(|name| std::fs::read_to_string(dir.path().join(name)).unwrap())
     }
@@ -175,7 +179,7 @@ mod tests {
             assert!(text.contains(bound) && text.contains("consumers fell behind"), "{text}");
             assert!(text.starts_with("<svg") || text.contains("the clock jumped"), "{text}");
         }
-        assert!(files[1].contains("fell behind\",0,0.0,0.0,,,,7.000,,"), "{}", files[1]);
+        assert!(files[1].contains("fine,0,0.0,0.0,,,,7.000,,"), "{}", files[1]);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Counts how the runs of the two sides of a comparison ended, including the excluded ones.
 
 use crate::exit::ExitStatus;
-use crate::verdict::result::{Outcome, OwnLimit, RunResult};
-use crate::verdict::watched_group::LagTrend;
+use crate::verdict::gate::Verdict;
+use crate::verdict::result::{Outcome, RunResult};
 
 const SIGNIFICANT: f64 = 0.05;
 
@@ -37,11 +37,7 @@ impl Tally {
             return;
         }
         self.measured[side] += 1;
-        let is_own_lag = run.own_limit == Some(OwnLimit::ConsumerCpu);
-        let watched = run.watched_group.as_ref().map(|group| group.trend);
-        let is_lagging = run.has_growing_lag() && !is_own_lag || watched == Some(LagTrend::Growing);
-        self.fell_behind[side] +=
-            u32::from(is_gone || run.cluster_fell_behind() || run.open_loop && is_lagging);
+        self.fell_behind[side] += u32::from(is_gone || Verdict::of_run(run).is_shortfall());
         self.failed_verification[side] += u32::from(run.has_failed_verification());
     }
 
@@ -49,19 +45,26 @@ impl Tally {
         self.invalid.iter().sum()
     }
 
-    /// The exit status that the run outcomes force regardless of latencies, if any: a run failed
-    /// record verification, or configuration B failed to keep up more often than A.
-    pub(super) fn ending(&self) -> Option<ExitStatus> {
+    /// The verdict that the outcomes force whatever the latencies are, if any: a run failed its
+    /// verification, or B did not always keep up. A may fall behind, because B can be the remedy.
+    pub(super) fn verdict(&self) -> Option<Verdict> {
         let [(a, runs_a), (b, runs_b)] = [0, 1].map(|at| (self.fell_behind[at], self.measured[at]));
-        if self.failed_verification != [0, 0] {
-            Some(ExitStatus::RecordsLostOrRepeated)
-        } else if b * runs_a <= a * runs_b {
-            None
-        } else if fisher(self.fell_behind, self.measured) < SIGNIFICANT {
-            Some(ExitStatus::Regression)
+        Some(if self.failed_verification != [0, 0] {
+            let reason = "Records were lost, duplicated, reordered or corrupt.";
+            Verdict::new(ExitStatus::RecordsLostOrRepeated, reason)
+        } else if b == 0 {
+            return None;
+        } else if b * runs_a > a * runs_b && fisher(self.fell_behind, self.measured) < SIGNIFICANT {
+            Verdict::new(
+                ExitStatus::Regression,
+                "B is a regression: it fell behind more often than A.",
+            )
+        } else if b == runs_b {
+            Verdict::shortfall("B did not keep up in any run.")
         } else {
-            Some(ExitStatus::Inconclusive)
-        }
+            let reason = "The comparison is inconclusive, because B did not keep up in some runs.";
+            Verdict::new(ExitStatus::Inconclusive, reason)
+        })
     }
 
     /// One sentence for each side and kind of failure.
@@ -84,6 +87,7 @@ impl Tally {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::verdict::watched_group::LagTrend;
 
     fn ending(failures: [u32; 2], status: ExitStatus) -> Option<ExitStatus> {
         let mut tally = Tally::default();
@@ -93,15 +97,18 @@ mod tests {
             let run = if round < failures[side] { failed.clone() } else { RunResult::example() };
             tally.count(side, &run);
         }
-        tally.ending()
+        tally.verdict().map(|verdict| verdict.status())
     }
 
     #[test]
-    fn lag_of_a_watched_group_counts_but_that_of_loadgens_saturated_consumers_does_not() {
+    fn lag_of_a_watched_group_counts_but_that_of_a_late_group_does_not() {
         let (mut tally, mut run) = (Tally::default(), RunResult::example());
-        (run.lag.groups[0].trend, run.own_limit) = ("growing".into(), Some(OwnLimit::ConsumerCpu));
+        run.lag.groups[0].trend = "growing".into();
+        run.options.insert("late-groups".into(), 1.into());
+        run.apply_reservation();
         tally.count(0, &run);
         run.watched_group.get_or_insert_default().trend = LagTrend::Growing;
+        run.apply_reservation();
         tally.count(1, &run);
         assert_eq!(tally.fell_behind, [0, 1]);
     }
@@ -111,7 +118,9 @@ mod tests {
         let overloaded = |failures| ending(failures, ExitStatus::Invalid);
         assert_eq!(overloaded([0, 4]), Some(ExitStatus::Regression));
         assert_eq!(overloaded([0, 2]), Some(ExitStatus::Inconclusive));
-        assert_eq!([[0, 0], [4, 0], [6, 6]].map(overloaded), [None; 3]);
+        assert_eq!(overloaded([2, 2]), Some(ExitStatus::Inconclusive));
+        assert_eq!(overloaded([6, 6]), Some(ExitStatus::Invalid));
+        assert_eq!([[0, 0], [4, 0]].map(overloaded), [None; 2]);
         let lost = ExitStatus::RecordsLostOrRepeated;
         assert_eq!(ending([1, 0], lost), Some(lost));
     }

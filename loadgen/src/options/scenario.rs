@@ -15,7 +15,7 @@ use model::text::{REDACTED, redacted, was_redacted};
 use properties::text_file;
 use serde_json::Value;
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The flags whose value is a file of options.
 const FILES: [&str; 3] = ["--scenario", "--driver", "--workload"];
@@ -96,6 +96,19 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
     line.splice(at..at, files.iter().flat_map(|(_, flags)| flags).map(OsString::from));
     redaction::register(&line);
     Ok(Expanded { line, files })
+}
+
+/// The JUnit files that a command line or its scenario files name, even if the line does not parse.
+pub(crate) fn junit_files(args: &[OsString]) -> Vec<PathBuf> {
+    let of_scenario = |path: String| {
+        let table: toml::Table = text_file::read(path).ok()?.parse().ok()?;
+        Some(table.get("junit")?.as_str()?.to_owned())
+    };
+    let mut paths = files_of(args, "--junit");
+    if paths.is_empty() {
+        paths.extend(files_of(args, "--scenario").into_iter().filter_map(of_scenario));
+    }
+    paths.into_iter().filter(|path| !path.starts_with('-')).map(PathBuf::from).collect()
 }
 
 /// The values of every occurrence of a flag.

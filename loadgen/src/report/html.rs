@@ -2,6 +2,8 @@
 //!
 //! The askama templates in `loadgen/templates` escape every value that is not `Html`.
 
+use crate::verdict::gate::Verdict;
+use crate::verdict::result::Gate;
 use askama::Template;
 use askama::filters::HtmlSafe;
 use std::fmt;
@@ -16,7 +18,7 @@ p.lead{color:var(--soft);margin:.2em 0}table{border-collapse:collapse;width:100%
 th,td{padding:.25em .6em;text-align:right;border-bottom:1px solid var(--rule)}th:first-child,td:first-child{text-align:left}\
 th{font-weight:600;color:var(--soft)}.cards{display:grid;grid-template-columns:repeat(auto-fit,minmax(125px,1fr));gap:.7em;margin:1em 0}\
 .cards div{background:var(--tint);border-radius:6px;padding:.6em .8em}.cards b{display:block;font-size:1.25em}.cards span{color:var(--soft);font-size:.85em}\
-.good{border-left:5px solid #009e73}.bad{border-left:5px solid #d55e00}.neutral{border-left:5px solid var(--rule)}\
+.good{border-left:5px solid #009e73}.bad{border-left:5px solid #d55e00}.inconclusive{border-left:5px solid #f0c400}.neutral{border-left:5px solid var(--rule)}\
 @media (min-width:600px){.figures .cards{grid-template-columns:repeat(3,1fr)}}h1,p,li{overflow-wrap:anywhere}.verdict{background:var(--tint);padding:.5em .9em;margin:1em 0}\
 svg{width:100%;height:auto;display:block;margin:1em 0 0;break-inside:avoid}svg text{font:11px system-ui,sans-serif;fill:var(--soft)}\
 svg .title{font-size:13px;font-weight:600;fill:var(--ink)}svg .grid{stroke:var(--rule);stroke-width:.7;fill:none}\
@@ -111,6 +113,7 @@ pub(crate) fn page(title: &str, style: &'static str, body: impl Template) -> Htm
 pub(crate) struct TablePage<'t> {
     pub(crate) heading: &'t str,
     pub(crate) lead: &'t str,
+    pub(crate) banner: Html,
     pub(crate) table: Html,
     /// The paragraph below the table.
     pub(crate) explanation: &'t str,
@@ -152,15 +155,29 @@ pub(crate) fn cards(cards: &[(&str, String)]) -> Html {
     Html::of(Cards { cards })
 }
 
-/// Renders a verdict in a box, which is green if `good`.
-pub(crate) fn verdict(good: bool, text: &str) -> Html {
+/// The CSS class that gives a box the colour of a verdict.
+pub(crate) fn class_of(gate: Gate) -> &'static str {
+    match gate {
+        Gate::Pass => "good",
+        Gate::Failure => "bad",
+        Gate::Inconclusive => "inconclusive",
+    }
+}
+
+/// Renders a sentence in a box with the colour of a verdict.
+pub(crate) fn verdict(gate: Gate, text: &str) -> Html {
     #[derive(Template)]
     #[template(ext = "html", source = r#"<p class="verdict {{ class }}">{{ text }}</p>"#)]
-    struct Verdict<'v> {
+    struct Box<'b> {
         class: &'static str,
-        text: &'v str,
+        text: &'b str,
     }
-    Html::of(Verdict { class: if good { "good" } else { "bad" }, text })
+    Html::of(Box { class: class_of(gate), text })
+}
+
+/// Renders the verdict of a command, which is the first box of its page.
+pub(crate) fn banner(of: &Verdict) -> Html {
+    verdict(of.gate(), &of.to_string())
 }
 
 /// Formats a timestamp as date and time in UTC.

@@ -2,6 +2,7 @@
 
 pub(crate) mod charts;
 pub(crate) mod csv;
+pub(crate) mod ending;
 pub(crate) mod experiment;
 pub(crate) mod html;
 pub(crate) mod junit;

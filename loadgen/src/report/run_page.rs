@@ -6,7 +6,8 @@ use super::summary;
 use super::text::{anomaly_line, cluster_line, reread_and_transactions};
 use crate::histogram::PERCENTILES;
 use crate::numbers::{figure, or_dash, records, thousands};
-use crate::verdict::result::{LatencyFound, Outcome, RunResult, Sample, StageFound};
+use crate::verdict::gate::Verdict;
+use crate::verdict::result::{LatencyFound, RunResult, Sample, StageFound};
 use askama::Template;
 
 fn series(result: &RunResult, of: impl Fn(&Sample) -> Option<f64>) -> Vec<(f64, f64)> {
@@ -95,7 +96,7 @@ pub(super) fn first_screen(result: &RunResult) -> Html {
         result: &'f RunResult,
         load: String,
         date: String,
-        has_passed: bool,
+        class: &'static str,
         conclusion: &'f str,
         findings: Vec<String>,
         faults: Vec<String>,
@@ -107,12 +108,12 @@ pub(super) fn first_screen(result: &RunResult) -> Html {
         result,
         load: summary::load_line(result),
         date: date_of(result.started_unix_ms),
-        has_passed: result.outcome() == Outcome::Passed,
+        class: super::html::class_of(Verdict::of_run(result).gate()),
         conclusion: summary::verdict(result),
         findings: summary::findings(result).into_iter().map(|finding| finding.text).collect(),
         faults: summary::first_fault_lines(result),
         objectives: objectives
-            .map(|one| verdict(one.outcome == "PASS", &summary::objective_line(one)))
+            .map(|one| verdict(one.gate(), &summary::objective_line(one)))
             .collect(),
         figures: main_figures(result),
     })

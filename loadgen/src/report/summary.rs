@@ -5,8 +5,7 @@ use crate::numbers::{counted, or_dash, thousands};
 use crate::options::args::default_producers;
 use crate::verdict::error_codes::has_storage_error;
 use crate::verdict::reason::Cause;
-use crate::verdict::result::{FaultFound, Objective, Outcome, Product, RunResult, ThrottleFound};
-use crate::verdict::watched_group::LagTrend;
+use crate::verdict::result::{FaultFound, Objective, Product, RunResult, ThrottleFound};
 
 /// Metadata is polled five times in this period, so a longer gap means that no broker responded.
 const METADATA_GAP_S: f64 = 1.0;
@@ -183,23 +182,9 @@ fn uncommon_options(result: &RunResult) -> String {
     out
 }
 
-/// The verdict as reports word it. Unlike the `verdict` field of result.json, it names overload and
-/// throttling.
+/// The verdict as reports word it.
 pub(crate) fn verdict(result: &RunResult) -> &str {
-    let watched = result.watched_group.as_ref().map(|group| group.trend);
-    match result.outcome() {
-        Outcome::Passed if watched == Some(LagTrend::Growing) => {
-            "fine, but the watched group fell behind"
-        }
-        Outcome::Passed if has_slow_consumers(result) => "fine, but the consumers fell behind",
-        Outcome::Passed if watched == Some(LagTrend::Unknown) => {
-            "fine, but the trend of the watched group is unknown"
-        }
-        Outcome::Overloaded => "THE CLUSTER DID NOT KEEP UP",
-        Outcome::Throttled => "A QUOTA LIMITED THE RUN",
-        Outcome::VerificationFailed => "RECORDS LOST, DUPLICATED, REORDERED OR CORRUPT",
-        _ => &result.verdict,
-    }
+    result.headline()
 }
 
 /// The cluster, the rate, the faults and the verdict in one line.
@@ -330,8 +315,8 @@ fn undelivered(result: &RunResult) -> Option<String> {
     ))
 }
 
-/// Whether the lag grew in a run that this does not fail, because slow or late consumers are its
-/// purpose or because it has no target rate.
+/// Whether the lag grew for a reason other than the cluster: the run has slow or late consumers, or
+/// no target rate.
 fn has_slow_consumers(result: &RunResult) -> bool {
     result.has_growing_lag() && result.reason(Cause::ConsumersBehind).is_none()
 }

@@ -144,7 +144,12 @@ pub(super) async fn run(
     if last.records > printed.records || last.records == 0 {
         print(printed, last);
     }
-    Ok(if last.records == 0 { ExitStatus::Invalid } else { ExitStatus::Success })
+    Ok(match last.records {
+        _ if session.is_interrupted() => ExitStatus::Interrupted,
+        0 => ExitStatus::Invalid,
+        records if records < tool.messages => ExitStatus::Inconclusive,
+        _ => ExitStatus::Success,
+    })
 }
 
 /// Prints the intervals of `--show-detailed-stats` until the consumer is done. Returns the totals at

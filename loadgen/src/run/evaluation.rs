@@ -13,6 +13,7 @@ use crate::run::outages;
 use crate::run::validity::{self, bottleneck, invalid_reasons_and_notes};
 use crate::run::verification::verify;
 use crate::verdict::error_codes;
+use crate::verdict::gate::Verdict;
 use crate::verdict::reason::Cause;
 use crate::verdict::result::{
     Batches, FORMAT, FORMAT_VERSION, GroupLag, Lag, Latencies, LatencyFound, ProcessUsed,
@@ -295,6 +296,7 @@ pub(crate) fn evaluate(mut found: Measurements<'_>) -> RunResult {
         notes,
         verdict: String::new(),
         exit_code: 0,
+        gate: None,
         outcome: None,
         diagnosis: None,
     };
@@ -315,7 +317,9 @@ fn conclude(found: &Measurements<'_>, result: &mut RunResult) {
         }
         _ => ending.verdict().to_owned(),
     };
+    result.apply_reservation();
     result.outcome = Some(result.outcome());
+    result.gate = Some(Verdict::of_run(result).gate());
 }
 
 fn exit_status(found: &Measurements<'_>, result: &RunResult) -> ExitStatus {
@@ -340,7 +344,7 @@ fn exit_status(found: &Measurements<'_>, result: &RunResult) -> ExitStatus {
         ExitStatus::Invalid
     } else if outcome("FAIL") {
         ExitStatus::ObjectiveMissed
-    } else if outcome("INCONCLUSIVE") || found.args.consumer_count() > 0 && !verified.complete {
+    } else if outcome("INCONCLUSIVE") {
         ExitStatus::Inconclusive
     } else {
         ExitStatus::Success

@@ -1,13 +1,14 @@
 //! Executes one run: creates the topics, starts consumers and producers, injects faults, drains the
 //! consumers and builds the result.
 
-use crate::exit::{ExitStatus, Failure};
+use crate::exit::Failure;
 use crate::load::Warmup;
 use crate::load::payload::Payloads;
 use crate::options::args::Args;
 use crate::options::faults::Fault;
 use crate::options::feasibility::DRAIN_MIN;
 use crate::report;
+use crate::report::ending::Ending;
 use crate::run::backlog::Backlog;
 use crate::run::broker_limits::BrokerLimits;
 use crate::run::drain::{Drain, drain};
@@ -25,6 +26,7 @@ use crate::run::watched_group::{GroupWatcher, await_backlog};
 use crate::run::{cluster, cold_reads, environment, registry};
 use crate::session::Session;
 use crate::terminal::{erase_progress_line, status};
+use crate::verdict::gate::Verdict;
 use crate::verdict::result::{
     BacklogFound, ClusterFound, ColdReadsFound, CopiesFound, Environment, FaultFound, RunResult,
 };
@@ -57,7 +59,7 @@ const DRAIN_AFTER_ABORT: Duration = Duration::from_secs(2);
 const WORKERS_TIMEOUT: Duration = STOP_WITHIN.saturating_add(Duration::from_secs(1));
 
 /// The default command: performs one run and writes its reports.
-pub(crate) async fn run(args: Args, session: Session) -> Result<ExitStatus, Failure> {
+pub(crate) async fn run(args: Args, session: Session) -> Result<Ending, Failure> {
     args.load_obstacle().inspect(|why| crate::terminal::warn_once(why));
     let output = report::output::Output::create(args.output.as_deref(), "run")?;
     let target = Target::of(&args).inspect_err(|_| output.abandon())?;
@@ -66,10 +68,7 @@ pub(crate) async fn run(args: Args, session: Session) -> Result<ExitStatus, Fail
     // Print the report first, so that an error in writing the files cannot lose it.
     report::show_run(&result, output.dir(), result.embedded && std::env::args_os().len() == 1);
     report::write_all(&result, &args, output.dir())?;
-    if let Some(path) = &args.junit {
-        report::junit::write(path, &[("loadgen", &result)])?;
-    }
-    Ok(ExitStatus::from_code(result.exit_code))
+    Ok(Ending::of(Verdict::of_run(&result), [("loadgen".to_owned(), &result)]))
 }
 
 /// Performs one run and writes its reports and raw data to `dir`.

@@ -32,14 +32,6 @@ pub(crate) async fn run(args: KafkaPerfArgs, session: Session) -> Result<ExitSta
             let args = options_of(tool.translate())?;
             let result = measured(&args, "kafka-perf", &session).await?;
             print_lines(&end_to_end_lines(&result.latency.end_to_end));
-            let count = result.latency.end_to_end.count;
-            if result.exit_code == 0 && Some(count) < args.num_records {
-                status!(
-                    "loadgen: the run ended early, because record {count} did not return within {:?}",
-                    args.drain_timeout
-                );
-                return Ok(ExitStatus::Invalid);
-            }
             Ok(ExitStatus::from_code(result.exit_code))
         }
         Tool::Consumer(tool) => {

@@ -1,5 +1,6 @@
 //! Decides whether a run is valid, which side was the bottleneck, and which caveats apply.
 
+use crate::load::emulation::Emulation;
 use crate::options::args::{Acks, Args};
 use crate::run::accounting::keeping_up::ACHIEVED_MIN;
 use crate::run::accounting::waits::{BRIEF_STALL_S, SHORT_S};
@@ -244,6 +245,16 @@ fn cold_reads_missed(found: &Measurements<'_>, verification: &Verification) -> O
     Some(format!("no cold reads were measured, because {why}"))
 }
 
+/// The reason why a run of `kafka-perf e2e` is invalid if it stopped at a record that did not return.
+fn round_trips_missed(found: &Measurements<'_>, consumed: &Consumed) -> Option<String> {
+    let (args, count) = (found.args, consumed.e2e.count());
+    let is_short = args.emulation == Some(Emulation::EndToEnd) && Some(count) < args.num_records;
+    (is_short && found.abort.is_none()).then(|| {
+        let timeout = args.drain_timeout;
+        format!("the run ended early, because record {count} did not return within {timeout:?}")
+    })
+}
+
 /// The ways in which a run departed from its schedule, with the cause before its consequence.
 fn schedule_missed(
     found: &Measurements<'_>,
@@ -327,6 +338,7 @@ pub(super) fn invalid_reasons_and_notes(
     if produced.sent == 0 && found.abort.is_none() {
         invalid.push(Cause::NothingSent.with(" during the measurement"));
     }
+    invalid.extend(round_trips_missed(found, consumed).map(other));
     notes.extend(consumed.idle_note(args));
     notes.extend(notes_on_timing(found, consumed));
     notes.extend(notes_on_records(args, produced, verification));

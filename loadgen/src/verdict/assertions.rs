@@ -1,7 +1,7 @@
 //! Parses objectives such as `e2e.p99<=25ms` and checks them against a result.
 
 use crate::load::{kept_as_text, number, seconds, warn_without_unit};
-use crate::verdict::result::{LatencyFound, Objective, RunResult};
+use crate::verdict::result::{Gate, LatencyFound, Objective, RunResult};
 use crate::verdict::watched_group::LagTrend;
 use std::str::FromStr;
 
@@ -278,6 +278,14 @@ impl Assertion {
 }
 
 impl Objective {
+    pub(crate) fn gate(&self) -> Gate {
+        match self.outcome.as_str() {
+            "PASS" => Gate::Pass,
+            "FAIL" => Gate::Failure,
+            _ => Gate::Inconclusive,
+        }
+    }
+
     pub(crate) fn is_met(&self) -> bool {
         self.outcome == "PASS"
     }

@@ -4,13 +4,92 @@
 //! function of the other fields of a result, so results of earlier releases have one too.
 
 use crate::exit::ExitStatus;
+use crate::verdict::not_verified::NotVerified;
 use crate::verdict::reason::{Cause, Reason};
 use crate::verdict::result::{Outcome, RunResult, ThrottleFound};
+use crate::verdict::watched_group::LagTrend;
 
 /// A quota counts as the limit if its throttle times add up to this fraction of the measurement.
 const THROTTLED_MIN: f64 = 0.05;
 
+/// What keeps a valid run that met its objectives from passing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reservation {
+    /// The consumers' simulated processing time was too long for the rate.
+    SlowConsumers,
+    WatchedGroupBehind,
+    NotVerified,
+    WatchedGroupUnknown,
+}
+
 impl RunResult {
+    /// The first reservation that applies. An objective on a lag states how much of it is
+    /// acceptable, and so replaces the rule that it must not grow.
+    fn reservation(&self) -> Option<Reservation> {
+        let limits = |lag: &str| self.objectives.iter().any(|one| one.objective.starts_with(lag));
+        let watched = self.watched_group.as_ref().filter(|_| !limits("group.lag."));
+        let watched = watched.map(|group| group.trend);
+        let is_unverified = !self.lag.groups.is_empty() && !self.verification.complete;
+        let all = [
+            (Reservation::SlowConsumers, self.has_unexplained_lag() && !limits("lag.")),
+            (Reservation::WatchedGroupBehind, watched == Some(LagTrend::Growing)),
+            (Reservation::NotVerified, is_unverified),
+            (Reservation::WatchedGroupUnknown, watched == Some(LagTrend::Unknown)),
+        ];
+        all.into_iter().find_map(|(reservation, applies)| applies.then_some(reservation))
+    }
+
+    /// Whether a lag grew at a set rate, although no option paused or scaled its group.
+    fn has_unexplained_lag(&self) -> bool {
+        let is_paused = self.backlog.is_some()
+            || self.cold_reads.is_some()
+            || self.option("scale-consumers") == "true";
+        let late = self.option("late-groups").parse().unwrap_or(0);
+        let mut punctual = self.lag.groups.iter().rev().skip(late);
+        self.open_loop && !is_paused && punctual.any(|group| group.is_growing())
+    }
+
+    /// Takes the pass from a run that has a reservation. A stored result is judged in the same way,
+    /// so that no page shows a pass without proof.
+    pub(crate) fn apply_reservation(&mut self) {
+        use ExitStatus::{Inconclusive, Invalid, Success};
+        let status = match (ExitStatus::from_code(self.exit_code), self.reservation()) {
+            (
+                Success | Inconclusive,
+                Some(Reservation::SlowConsumers | Reservation::WatchedGroupBehind),
+            ) => Invalid,
+            (Success, Some(_)) => Inconclusive,
+            _ => return,
+        };
+        (self.exit_code, self.verdict) = (status as i32, status.verdict().to_owned());
+        self.outcome = Some(self.outcome());
+    }
+
+    /// The verdict as reports word it. Unlike the field `verdict`, it names an overload, a quota
+    /// and the evidence that is missing.
+    pub(crate) fn headline(&self) -> &str {
+        match (self.outcome(), self.reservation()) {
+            (Outcome::Overloaded, _) if self.cluster_fell_behind() => "THE CLUSTER DID NOT KEEP UP",
+            (Outcome::Overloaded, Some(Reservation::WatchedGroupBehind)) => {
+                "THE WATCHED GROUP DID NOT KEEP UP"
+            }
+            (Outcome::Overloaded, _) => "THE CONSUMERS DID NOT KEEP UP",
+            (Outcome::Throttled, _) if self.exit_code == 0 => {
+                "fine, at the rate that a quota allows"
+            }
+            (Outcome::Throttled, _) => "A QUOTA LIMITED THE RUN",
+            (Outcome::VerificationFailed, _) => "RECORDS LOST, DUPLICATED, REORDERED OR CORRUPT",
+            (Outcome::Inconclusive, Some(Reservation::NotVerified)) => {
+                "INCONCLUSIVE: RECORDS MAY BE LOST"
+            }
+            (Outcome::Inconclusive, Some(Reservation::WatchedGroupUnknown)) => {
+                "INCONCLUSIVE: THE TREND OF THE WATCHED GROUP IS UNKNOWN"
+            }
+            (Outcome::Inconclusive, _) => "INCONCLUSIVE: AN OBJECTIVE CANNOT BE EVALUATED",
+            _ => &self.verdict,
+        }
+    }
+
     pub(crate) fn outcome(&self) -> Outcome {
         match ExitStatus::from_code(self.exit_code) {
             ExitStatus::Success if !self.open_loop && self.is_limited_by(self.throttle.produce) => {
@@ -32,7 +111,9 @@ impl RunResult {
             Outcome::Invalid
         } else if self.is_limited_by_quota() {
             Outcome::Throttled
-        } else if self.cluster_fell_behind() {
+        } else if self.cluster_fell_behind()
+            || self.invalid.is_empty() && self.reservation().is_some()
+        {
             Outcome::Overloaded
         } else {
             Outcome::Invalid
@@ -48,6 +129,11 @@ impl RunResult {
 
     pub(crate) fn has_failed_verification(&self) -> bool {
         self.outcome() == Outcome::VerificationFailed
+    }
+
+    /// Whether records are gone, and no known setting of their topic explains that.
+    pub(crate) fn may_have_lost_records(&self) -> bool {
+        self.verification.not_verified.contains_key(&NotVerified::Unexplained)
     }
 
     /// Whether the cluster acknowledged less than the scheduled rate, or delivered less than it
@@ -107,6 +193,7 @@ impl RunResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::verdict::result::Objective;
 
     const THROTTLED: ThrottleFound = ThrottleFound { responses: 9, total_ms: 4000, max_ms: 600 };
 
@@ -127,6 +214,44 @@ mod tests {
         assert_eq!(invalid(None, &[Cause::NoSteadyState]).outcome(), Outcome::Invalid);
         let broken = invalid(Some("cluster"), &[Cause::RateNotReached, Cause::Other]);
         assert_eq!((broken.outcome(), broken.measurement_errors().count()), (Outcome::Invalid, 1));
+    }
+
+    #[test]
+    fn growing_lag_fails_a_run_unless_an_option_pauses_the_group_or_an_objective_allows_it() {
+        let headline = |change: fn(&mut RunResult)| {
+            let mut run = RunResult::example();
+            run.lag.groups[0].trend = "growing".to_owned();
+            change(&mut run);
+            run.apply_reservation();
+            (run.exit_code, run.headline().to_owned())
+        };
+        assert_eq!(headline(|_| {}), (4, "THE CONSUMERS DID NOT KEEP UP".to_owned()));
+        let explained: [fn(&mut RunResult); 4] = [
+            |run| run.open_loop = false,
+            |run| run.backlog = Some(Default::default()),
+            |run| drop(run.options.insert("late-groups".into(), 1.into())),
+            |run| run.objectives.push(objective("lag.max<1G")),
+        ];
+        assert_eq!(explained.map(|change| headline(change).0), [0; 4]);
+    }
+
+    fn objective(text: &str) -> Objective {
+        Objective { objective: text.to_owned(), found: Some(0.0), outcome: "PASS".to_owned() }
+    }
+
+    #[test]
+    fn run_with_a_watched_group_passes_only_if_the_group_is_known_to_keep_up() {
+        use LagTrend::{Draining, Growing, Stable, Unknown};
+        let exit_codes = |objectives: &[Objective]| {
+            [Stable, Draining, Growing, Unknown].map(|trend| {
+                let mut run = RunResult { objectives: objectives.to_vec(), ..RunResult::example() };
+                run.watched_group.get_or_insert_default().trend = trend;
+                run.apply_reservation();
+                run.exit_code
+            })
+        };
+        assert_eq!(exit_codes(&[]), [0, 0, 4, 7]);
+        assert_eq!(exit_codes(&[objective("group.lag.end==0")]), [0; 4]);
     }
 
     #[test]

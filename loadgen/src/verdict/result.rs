@@ -119,6 +119,10 @@ pub(crate) struct RunResult {
     pub(crate) verdict: String,
     /// The exit code of the run.
     pub(crate) exit_code: i32,
+    /// The verdict from which the exit code, the JUnit file and the colour of the page follow. A
+    /// stored result may lack this field.
+    #[serde(default)]
+    pub(crate) gate: Option<Gate>,
     /// How the run ended. A stored result may lack this field.
     #[serde(default)]
     pub(crate) outcome: Option<Outcome>,
@@ -150,6 +154,18 @@ pub(crate) enum Limit {
     Unknown,
 }
 
+/// What a run or a command has proved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Gate {
+    /// The evidence is complete and shows no failure (exit code 0).
+    Pass,
+    /// The evidence shows a failure.
+    Failure,
+    /// The evidence shows neither, for example because some of it is missing.
+    Inconclusive,
+}
+
 /// How a run ended. Unlike the exit code, it separates a slow cluster from a broken measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -158,9 +174,9 @@ pub(crate) enum Outcome {
     Passed,
     /// The run is valid and missed an objective (exit code 2).
     ObjectiveMissed,
-    /// An objective could not be evaluated (exit code 7).
+    /// Evidence for the verification, an objective or a watched group is missing (exit code 7).
     Inconclusive,
-    /// The measurement is sound, and the cluster did not keep up with the rate (exit code 4).
+    /// The measurement is sound, and the cluster or a group did not keep up with the rate (exit code 4).
     Overloaded,
     /// A quota limited the run (exit code 4, or 0 if the run had no target rate).
     Throttled,
@@ -842,6 +858,7 @@ impl RunResult {
         for lag in result.lag.groups.iter_mut().filter(|_| !is_sampled) {
             *lag = GroupLag { group: lag.group, trend: lag.trend.clone(), ..GroupLag::default() };
         }
+        result.apply_reservation();
         Ok(result.redacted())
     }
 

@@ -3,13 +3,14 @@
 use super::ledger::{Ledger, nanos};
 use super::scenario::{Cluster, Scenario};
 use super::stub::Stub;
-use crate::cli::{self, Command};
+use crate::commands::{self, Invocation};
 use crate::exit::{ExitStatus, Failure};
-use crate::experiments::{compare, search, sweep};
+use crate::options::args::Args;
+use crate::report::ending::Ending;
 use crate::run::execute;
 use crate::run::target::Target;
 use crate::session::Session;
-use crate::workers::agent;
+use crate::verdict::gate::Verdict;
 use runtime::fs::TemporaryDir;
 use runtime::simulated::{Disk, Link};
 use runtime::world::{MachineNumber, World};
@@ -54,24 +55,24 @@ pub(super) fn server(cluster: usize) -> String {
     format!("{}:9092", host(10 + cluster))
 }
 
-async fn dispatch(line: String) -> Result<ExitStatus, Failure> {
+async fn dispatch(line: String) -> ExitStatus {
     // The space keeps a quoted argument from being read as a flag.
     let words = line.split_whitespace().map(|word| word.replace('\'', " ").into());
-    let (cli, session) = (cli::parse(words)?, Session::default());
-    match cli.command {
-        Some(Command::Search(args)) => search::run(args, session).await,
-        Some(Command::Sweep(args)) => sweep::run(args, session).await,
-        Some(Command::Compare(args)) => compare::run(args, session).await,
-        Some(Command::Agent(args)) => agent::serve(args, session).await,
-        _ => {
-            // A single run skips its reports, which take longer than the simulation.
-            let dir = cli.run.output.clone().unwrap();
-            let (result, _) =
-                execute::measure(&cli.run, &Target::of(&cli.run)?, &session, &dir).await?;
-            std::fs::write(dir.join("result.json"), serde_json::to_vec(&result).unwrap()).unwrap();
-            Ok(ExitStatus::from_code(result.exit_code))
-        }
-    }
+    let (invocation, parsed) = Invocation::start(words.collect());
+    let ended = match parsed {
+        Ok(cli) if cli.command.is_none() && cli.run.junit.is_none() => measure(&cli.run).await,
+        Ok(cli) => commands::run(cli, Session::default()).await,
+        Err(refusal) => Err(refusal),
+    };
+    invocation.end(ended)
+}
+
+/// Performs a single run without its reports, which take longer than the simulation.
+async fn measure(run: &Args) -> Result<Ending, Failure> {
+    let dir = run.output.clone().unwrap();
+    let (result, _) = execute::measure(run, &Target::of(run)?, &Session::default(), &dir).await?;
+    std::fs::write(dir.join("result.json"), serde_json::to_vec(&result).unwrap()).unwrap();
+    Ok(Verdict::of_run(&result).into())
 }
 
 /// Starts the scenario's agents. Returns their machines, and the flags that use them.
@@ -103,7 +104,7 @@ pub(super) fn simulate(
     simulate_line(seed, &format!("{command} {}", scenario.flags()), scenario, clusters)
 }
 
-/// Runs `loadgen COMMAND` without the scenario's flags.
+/// Runs `loadgen COMMAND` without the scenario's flags. `OUT` stands for the output directory.
 #[expect(clippy::disallowed_methods, reason = "a command needs the stack of a main thread")]
 pub(super) fn simulate_line(
     seed: u64,
@@ -142,12 +143,13 @@ fn run_world(seed: u64, command: &str, scenario: &Scenario, clusters: &[Cluster]
         world.set_link(from, to, link);
     }
     world.run_for(Duration::from_millis(10));
-    let line = format!("loadgen {command} {agents} --output {}", out.display());
+    let line =
+        format!("loadgen {command} {agents} --output OUT").replace("OUT", out.to_str().unwrap());
     let ended = Rc::new(RefCell::new(None));
     let result = Rc::clone(&ended);
     world.start(main, move || async move { drop(result.replace(Some(dispatch(line).await))) });
     run_with_pauses(&mut world, scenario, &stubs, &machines, &|| ended.borrow().is_some());
-    let exit_code = ended.take().expect("the command ends").unwrap() as i32;
+    let exit_code = ended.take().expect("the command ends") as i32;
     // With `acks=0`, requests can still be on their way.
     machines.iter().for_each(|machine| world.kill(*machine));
     world.run_for(Duration::from_secs(60));

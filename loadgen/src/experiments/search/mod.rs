@@ -15,10 +15,12 @@ use crate::numbers::thousands;
 use crate::options::args::Args;
 use crate::options::flags::Variant;
 use crate::options::{applicability, given};
+use crate::report::ending::Ending;
 use crate::report::output::Output;
 use crate::run::execute::execute;
 use crate::run::target::Target;
 use crate::session::Session;
+use crate::verdict::gate::Verdict;
 use crate::verdict::result::RunResult;
 use clap::builder::ArgPredicate;
 use report::Report;
@@ -262,7 +264,7 @@ impl TrialRunner<'_> {
     }
 }
 
-pub(crate) async fn run(mut args: SearchArgs, session: Session) -> Result<ExitStatus, Failure> {
+pub(crate) async fn run(mut args: SearchArgs, session: Session) -> Result<Ending, Failure> {
     let first = args.check()?;
     if args.run.dry_run {
         let summary = format!(
@@ -278,7 +280,7 @@ pub(crate) async fn run(mut args: SearchArgs, session: Session) -> Result<ExitSt
             "{summary}\n\nfirst trial\n{}",
             first.args.outline()
         ));
-        return Ok(ExitStatus::Success);
+        return Ok(ExitStatus::Success.into());
     }
     // With one seed, all trials send the same sizes, keys and payloads.
     args.run.seed.get_or_insert_with(|| runtime::random::seed() >> 32);
@@ -292,6 +294,8 @@ pub(crate) async fn run(mut args: SearchArgs, session: Session) -> Result<ExitSt
         results: Vec::new(),
     };
     let looked = find_confirmed_rate(&mut searching, &mut search).await;
+    let has_loss = searching.results.iter().any(RunResult::has_failed_verification);
+    let looked = looked.map_err(|failure| failure.after_runs(has_loss));
     // Write the report even if an error ended the search.
     let confirmed = looked.as_ref().ok().copied().flatten();
     let report = Report {
@@ -301,27 +305,18 @@ pub(crate) async fn run(mut args: SearchArgs, session: Session) -> Result<ExitSt
         results: &searching.results,
         confirmations: args.confirm,
         confirmed,
-        passed: search.passed(),
         failed: search.failed,
     };
-    report.write(&output)?;
+    let verdict = match &looked {
+        Err(failure) => Verdict::of_error(failure),
+        Ok(_) => report.verdict(session.is_interrupted()),
+    };
+    report.write(&verdict, &output)?;
     // Trials above the confirmed rate fail by design, so only the deciding trial is a test result.
     let mut trials = searching.trials.iter().zip(&searching.results);
     let deciding = trials.rfind(|(trial, _)| confirmed.is_none_or(|rate| trial.rate == rate));
     let named = deciding.map(|(trial, result)| (format!("{} records/s", trial.rate), result));
-    batch::write_junit(&args.run, named)?;
-    let has_loss = searching.results.iter().any(RunResult::has_failed_verification);
-    looked.map_err(|failure| failure.after_runs(has_loss))?;
-    let too_few = searching.trials.iter().any(|trial| trial.said == TrialOutcome::TooFew);
-    let is_undecided = search.failed.is_some_and(|(_, outcome)| outcome != TrialOutcome::Fail)
-        || searching.trials.last().is_some_and(|trial| trial.said == TrialOutcome::Unknown);
-    Ok(match confirmed {
-        _ if session.is_interrupted() => ExitStatus::Interrupted,
-        _ if has_loss => ExitStatus::RecordsLostOrRepeated,
-        Some(_) => ExitStatus::Success,
-        None if too_few || is_undecided => ExitStatus::Inconclusive,
-        None => ExitStatus::ObjectiveMissed,
-    })
+    looked.map(|_| Ending::of(verdict, named))
 }
 
 /// Runs trials that double or halve the rate, then bisect, and then repeat the highest passing

@@ -1,7 +1,7 @@
 //! The conclusion of a search, its page and `search.json`.
 
 use super::trial::{Trial, TrialOutcome};
-use crate::exit::Failure;
+use crate::exit::{ExitStatus, Failure};
 use crate::numbers::{counted, thousands};
 use crate::options::args::Args;
 use crate::redaction;
@@ -10,6 +10,7 @@ use crate::report::html::{self, Html};
 use crate::report::output::{Output, pretty, show};
 use crate::report::{markdown, summary};
 use crate::run::environment;
+use crate::verdict::gate::Verdict;
 use crate::verdict::result::{Limit, RunResult};
 use askama::Template;
 use model::text::printable;
@@ -35,13 +36,32 @@ pub(super) struct Report<'s> {
     pub(super) results: &'s [RunResult],
     pub(super) confirmations: u32,
     pub(super) confirmed: Option<f64>,
-    /// The highest rate that passed, and the lowest that did not.
-    pub(super) passed: Option<f64>,
+    /// The lowest rate that did not pass.
     pub(super) failed: Option<(f64, TrialOutcome)>,
 }
 
 impl Report<'_> {
-    pub(super) fn write(&self, output: &Output) -> Result<(), Failure> {
+    /// The verdict of a search that no error ended. It passes if it confirmed a rate.
+    pub(super) fn verdict(&self, is_interrupted: bool) -> Verdict {
+        let too_few = self.trials.iter().any(|trial| trial.said == TrialOutcome::TooFew);
+        let is_undecided = self.failed.is_some_and(|(_, outcome)| outcome != TrialOutcome::Fail)
+            || self.trials.last().is_some_and(|trial| trial.said == TrialOutcome::Unknown);
+        let status = match self.confirmed {
+            _ if is_interrupted => ExitStatus::Interrupted,
+            _ if self.results.iter().any(RunResult::has_failed_verification) => {
+                ExitStatus::RecordsLostOrRepeated
+            }
+            _ if self.results.iter().any(RunResult::may_have_lost_records) => {
+                ExitStatus::Inconclusive
+            }
+            Some(_) => ExitStatus::Success,
+            None if too_few || is_undecided => ExitStatus::Inconclusive,
+            None => ExitStatus::ObjectiveMissed,
+        };
+        Verdict::new(status, self.conclusion())
+    }
+
+    pub(super) fn write(&self, verdict: &Verdict, output: &Output) -> Result<(), Failure> {
         let json = serde_json::json!({
             "format": "weir-loadgen-search", "format_version": 1,
             "command": environment::command(),
@@ -55,9 +75,9 @@ impl Report<'_> {
             "options": redaction::options(self.options),
             "trials": self.trials,
         });
-        output.write("search.json", &pretty(&json))?;
-        let conclusion = self.conclusion();
-        output.write("report.html", &html::page("loadgen search", "", self.page(&conclusion)))?;
+        output.write("search.json", &pretty(&verdict.add_to(json)))?;
+        let conclusion = verdict.to_string();
+        output.write("report.html", &html::page("loadgen search", "", self.page(verdict)))?;
         let (lead, table) =
             (markdown::escape(&conclusion), markdown::table(&COLUMNS, &self.rows()));
         let mut text = format!("### loadgen search\n\n{lead}\n\n{table}\n");
@@ -96,9 +116,16 @@ impl Report<'_> {
 
     fn headline(&self) -> String {
         let Some(rate) = self.confirmed else {
-            let best = self.passed.map_or("none".to_owned(), |rate| thousands(rate) + " records/s");
+            let passed = self.trials.iter().filter(|trial| trial.said == TrialOutcome::Pass);
+            let best = match passed.map(|trial| trial.rate).reduce(f64::max) {
+                Some(rate) => format!(
+                    "{} records/s passed a trial, but not every repetition",
+                    thousands(rate)
+                ),
+                None => "no trial passed".to_owned(),
+            };
             let (goal, why) = (self.goal(), self.trials.last().map_or("", |trial| &trial.why));
-            return format!("no rate was confirmed under {goal}; {best} passed; last trial: {why}");
+            return format!("No rate was confirmed under {goal}; {best}; last trial: {why}");
         };
         let above = self.bound().map_or("no higher rate was tried".to_owned(), |trial| {
             let outcome = match trial.said {
@@ -117,6 +144,9 @@ impl Report<'_> {
             0 => String::new(),
             count => format!("RECORDS WERE LOST, DUPLICATED OR CORRUPT in {count} trials; "),
         };
+        if let Some(at) = self.results.iter().position(RunResult::may_have_lost_records) {
+            text += &format!("RECORDS MAY BE LOST in trial {}; ", at + 1);
+        }
         text += &format!("{}.", self.headline().trim_end_matches('.'));
         if self.bound().is_some_and(|trial| trial.limit == Some(Limit::Quota)) {
             text += " The limit is a quota, not the cluster's capacity, and a short trial can exceed \
@@ -164,7 +194,7 @@ impl Report<'_> {
         lines(&chart, &drawn)
     }
 
-    fn page(&self, conclusion: &str) -> Page<'_> {
+    fn page(&self, verdict: &Verdict) -> Page<'_> {
         let shares = self.confirmed.map_or_else(Vec::new, |rate| {
             vec![
                 ("records/s sustained", thousands(rate)),
@@ -184,7 +214,7 @@ impl Report<'_> {
         Page {
             goal: self.goal(),
             load: self.results.last().map(summary::load_line).unwrap_or_default(),
-            summary: html::verdict(self.confirmed.is_some(), conclusion) + html::cards(&shares),
+            summary: html::banner(verdict) + html::cards(&shares),
             charts: lag.unwrap_or_default()
                 + self.chart("Latency by offered rate", "p99 ms (log)", p99),
             table: html::table(&COLUMNS, &self.rows()),

@@ -2,6 +2,7 @@
 
 use crate::numbers::records;
 use crate::report::summary;
+use crate::verdict::not_verified::NotVerified;
 use crate::verdict::reason::Cause;
 use crate::verdict::result::{Diagnosis, GroupLag, Limit, Objective, Outcome, RunResult};
 use crate::verdict::watched_group::{LagTrend, WatchedGroup};
@@ -19,7 +20,8 @@ pub(crate) enum TrialOutcome {
     Invalid,
     /// There were too few records to evaluate the objective, so a retry would not help.
     TooFew,
-    /// The commits of the watched group do not show whether it kept up.
+    /// Evidence is missing at any rate: the commits of the watched group do not show whether it kept
+    /// up, or the topic's settings do not show whether records were lost.
     Unknown,
 }
 
@@ -129,6 +131,11 @@ fn evaluate_run(result: &RunResult) -> (TrialOutcome, String) {
         || result.has_failed_verification()
     {
         return (TrialOutcome::Fail, "records lost, duplicated, reordered or corrupt".to_owned());
+    }
+    if result.may_have_lost_records() {
+        let why =
+            format!("records may be lost, because {}", NotVerified::Unexplained.explanation());
+        return (TrialOutcome::Unknown, why);
     }
     let missed = missed_objective(result);
     let growing = result.lag.groups.iter().find(|group| group.is_growing());

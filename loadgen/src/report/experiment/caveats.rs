@@ -26,7 +26,7 @@ pub(crate) enum Caveat {
 impl Caveat {
     pub(crate) fn all_of(run: &RunResult) -> Vec<Self> {
         let has_objective = |outcome: &str| run.objectives.iter().any(|one| one.outcome == outcome);
-        let is_overloaded = run.outcome() == Outcome::Overloaded;
+        let is_overloaded = run.outcome() == Outcome::Overloaded && run.cluster_fell_behind();
         let watched = run.watched_group.as_ref().map(|group| group.trend);
         let is_verified = run.verification.complete && run.verification.not_verified.is_empty();
         let all = [

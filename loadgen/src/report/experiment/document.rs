@@ -7,6 +7,7 @@ use crate::exit::Failure;
 use crate::report::html::{self, Html};
 use crate::report::output::{Output, show};
 use crate::report::{markdown, summary};
+use crate::verdict::gate::Verdict;
 use crate::verdict::result::RunResult;
 use askama::Template;
 
@@ -30,13 +31,11 @@ const MARKS: &str = "Latencies are in ms, and lag is in records. >= marks a lowe
 pub(crate) struct Conclusion {
     pub(crate) headline: String,
     pub(crate) details: Vec<String>,
-    /// Whether the result is good or bad, or `None` if it is neither.
-    #[serde(skip)]
-    pub(crate) is_good: Option<bool>,
 }
 
 pub(crate) struct Document<'d> {
     pub(crate) title: &'d str,
+    pub(crate) verdict: &'d Verdict,
     pub(crate) conclusion: &'d Conclusion,
     /// The lines after the cluster and the load, as (name, text).
     pub(crate) facts: Vec<(&'static str, String)>,
@@ -59,6 +58,14 @@ impl Document<'_> {
         self.points.iter().flat_map(Point::named_runs)
     }
 
+    /// The verdict, without a reason that the headline already gives.
+    fn verdict_line(&self) -> String {
+        match self.verdict.reason() == self.conclusion.headline {
+            true => format!("Verdict: {}.", self.verdict.label()),
+            false => self.verdict.to_string(),
+        }
+    }
+
     fn all_facts(&self) -> Vec<(&'static str, String)> {
         all_facts(self.runs().map(|(_, run)| &run.result).collect(), &self.facts)
     }
@@ -72,9 +79,10 @@ impl Document<'_> {
         let Conclusion { headline, details, .. } = self.conclusion;
         let facts = self.all_facts().into_iter().map(|(name, text)| format!("{name}: {text}"));
         format!(
-            "### {}\n\n**{}**\n\n{}\n{}\n{contents}\n{MARKS}\n\n{}",
+            "### {}\n\n**{}**\n\n{}\n\n{}\n{}\n{contents}\n{MARKS}\n\n{}",
             self.title,
             markdown::escape(headline),
+            markdown::escape(&self.verdict_line()),
             markdown::list(details),
             markdown::list(&facts.collect::<Vec<_>>()),
             markdown::list(&self.all_notes())
@@ -82,7 +90,7 @@ impl Document<'_> {
     }
 
     fn html(&self, contents: Html) -> Html {
-        let Conclusion { headline, is_good, .. } = self.conclusion;
+        let headline = &self.conclusion.headline;
         let mut figures = FIGURES.to_vec();
         figures.retain(|(of, ..)| self.points.iter().any(|point| point.median(*of).is_some()));
         let latency = main_latency(self.points);
@@ -96,7 +104,7 @@ impl Document<'_> {
         let body = Page {
             document: self,
             date: self.runs().map(|(_, run)| run.result.started_unix_ms).min().map(html::date_of),
-            class: is_good.map_or("neutral", |is_good| if is_good { "good" } else { "bad" }),
+            class: html::class_of(self.verdict.gate()),
             contents,
             columns: figures.iter().map(|(.., column)| *column).collect(),
             rows: rows.collect(),

@@ -3,6 +3,7 @@
 use super::caveats::{self, Caveat};
 use super::measures::{Bound, Measure, Reading};
 use crate::statistics::median;
+use crate::verdict::gate::Verdict;
 use crate::verdict::result::RunResult;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -100,6 +101,18 @@ impl Point {
             pair.map_or(f64::MAX, |(own, middle)| (own.value - middle.value).abs())
         };
         self.counted().min_by(|a, b| distance(a).total_cmp(&distance(b)))
+    }
+
+    /// The verdicts of the runs behind the figures, and of any other run that has or may have lost
+    /// records.
+    pub(crate) fn verdicts(&self) -> impl Iterator<Item = Verdict> {
+        let is_valid = self.is_valid();
+        let deciding = (self.named_runs()).filter(move |(_, run)| {
+            run.is_counted == is_valid
+                || run.result.has_failed_verification()
+                || run.result.may_have_lost_records()
+        });
+        deciding.map(|(name, run)| Verdict::of_run(&run.result).named(&name))
     }
 
     /// The most severe failure among the runs behind the figures.

@@ -8,6 +8,7 @@ use super::standing::{Spread, Standing};
 use crate::numbers::{counted, thousands};
 use crate::report::experiment::document::distinct;
 use crate::report::html::{self, Html};
+use crate::verdict::result::Gate;
 use askama::Template;
 use serde::Deserialize;
 use std::fmt::Write as _;
@@ -171,7 +172,7 @@ impl Comparison {
     }
 
     pub(super) fn failures(&self) -> Html {
-        self.failures.iter().map(|why| html::verdict(false, why)).collect()
+        self.failures.iter().map(|why| html::verdict(Gate::Failure, why)).collect()
     }
 
     pub(super) fn html(&self) -> Html {

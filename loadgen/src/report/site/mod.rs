@@ -16,6 +16,7 @@ use super::{run_page, summary};
 use crate::exit::{ExitStatus, Failure};
 use crate::numbers::counted;
 use crate::terminal::{print_line, status};
+use crate::verdict::result::Gate;
 use askama::Template;
 use comparison::Comparison;
 use folders::{Folder, Inventory, Run};
@@ -74,7 +75,7 @@ fn page(inventory: &Inventory) -> Html {
     let headline = named.or(runs.first());
     let others: Vec<&Run> =
         runs.iter().filter(|run| named.is_none_or(|named| !std::ptr::eq(*run, named))).collect();
-    let unreadable = inventory.unreadable.iter().map(|why| html::verdict(false, why));
+    let unreadable = inventory.unreadable.iter().map(|why| html::verdict(Gate::Failure, why));
     let summary: Html = inventory.comparisons.iter().filter_map(|(_, one)| one.summary()).collect();
     let comparisons =
         inventory.comparisons.iter().map(|one| comparison_section(one, !summary.is_empty()));

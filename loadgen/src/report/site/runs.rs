@@ -6,6 +6,7 @@ use crate::report::experiment::caveats;
 use crate::report::experiment::measures::Measure;
 use crate::report::html::{self, Html};
 use crate::report::summary;
+use crate::verdict::result::Gate;
 use askama::Template;
 use std::collections::BTreeSet;
 
@@ -84,7 +85,10 @@ pub(super) fn losses<'r>(runs: impl IntoIterator<Item = &'r Run>) -> Html {
     let mut out = Html::default();
     if !unprovoked.is_empty() {
         let count = counted(unprovoked.len() as f64, "run");
-        out += html::verdict(false, &format!("{count} lost records without an injected fault."));
+        out += html::verdict(
+            Gate::Failure,
+            &format!("{count} lost records without an injected fault."),
+        );
     }
     if !after_fault.is_empty() {
         let settings = after_fault.iter().map(|result| {
