@@ -9,6 +9,10 @@ use crate::options::pids::Pids;
 use crate::verdict::assertions::Assertion;
 use std::time::Duration;
 
+/// The broker's settings and flags that name a data directory, or a file that can name one.
+const DIRECTORY_SETTINGS: [&str; 6] =
+    ["log.dirs", "log.dir", "metadata.log.dir", "data-dir", "config", "override"];
+
 impl Args {
     /// Checks that the `--payload` file and the `--broker-pid` processes exist, which parsing does
     /// not check.
@@ -152,6 +156,12 @@ impl Args {
             return wrong(
                 "--fault pause needs the embedded broker, or --broker-pid with exactly one process",
             );
+        }
+        let mut names = self.broker_config.iter().filter_map(|one| Some(one.split_once('=')?.0));
+        if let Some(name) = names.find(|name| DIRECTORY_SETTINGS.contains(name)) {
+            return Err(format!(
+                "--broker-config {name} could point the embedded broker at other data; use --data-dir"
+            ));
         }
         if self.bootstrap_server.is_some() && !self.broker_config.is_empty() {
             return wrong(

@@ -5,6 +5,7 @@
 use crate::exit::Failure;
 use crate::options::args::Args;
 use crate::options::faults::Fault;
+use crate::run::data_directory::DataDirectory;
 use crate::run::proxy::{ProxiedListener, Proxy};
 use crate::terminal::{erase_progress_line, status};
 use model::text::Secrets;
@@ -57,6 +58,8 @@ pub(crate) struct EmbeddedCluster {
     path: PathBuf,
     /// The temporary data directory, or `None` with `--data-dir`.
     temporary: Option<TemporaryData>,
+    /// The directory of `--data-dir`.
+    _claimed: Option<DataDirectory>,
     /// The proxy between the brokers, if the run injects network partitions.
     proxy: Option<Proxy>,
 }
@@ -227,6 +230,7 @@ fn settings_of_each(
 
 impl EmbeddedCluster {
     pub(crate) fn start(args: &Args) -> Result<Self, Failure> {
+        let claimed = args.data_dir.as_deref().map(DataDirectory::claim).transpose()?;
         let (temporary, path) = match &args.data_dir {
             Some(path) => (None, path.clone()),
             None => {
@@ -270,7 +274,13 @@ impl EmbeddedCluster {
         }
         // The brokers become ready only together, so all are spawned before any is awaited.
         let brokers = until_all_ready(spawned)?;
-        Ok(Self { brokers, path, temporary, proxy: doors.map(|doors| doors.proxy) })
+        Ok(Self {
+            brokers,
+            path,
+            temporary,
+            _claimed: claimed,
+            proxy: doors.map(|doors| doors.proxy),
+        })
     }
 
     /// The bootstrap servers: each broker's HOST:PORT, separated by commas.

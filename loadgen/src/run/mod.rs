@@ -7,6 +7,7 @@ pub(crate) mod broker_stages;
 pub(crate) mod cluster;
 mod cold_reads;
 mod consumer_perf;
+mod data_directory;
 mod diagnosis;
 mod drain;
 pub(crate) mod embedded;

@@ -321,9 +321,9 @@ fn reread_without_consumers_is_rejected() {
 #[test]
 fn node_that_cannot_start_is_reported_without_a_hang() {
     let _machine = MACHINE.read();
-    let (dir, data) = (temporary(), temporary());
-    std::fs::write(data.path().join("3"), "no directory").unwrap();
-    let output = loadgen(&["--brokers", "3", "--data-dir", data.path().to_str().unwrap()], &dir);
+    // Only one of the nodes can bind the address.
+    let line = format!("--brokers 3 --broker-config weir.metrics.listen={}", free_address());
+    let output = loadgen(&words(&line), &temporary());
     let reported = String::from_utf8_lossy(&output.stderr);
     assert!(
         !output.status.success() && reported.contains("cannot start the embedded broker"),
