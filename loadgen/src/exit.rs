@@ -89,6 +89,11 @@ impl Failure {
         Self::new(ExitStatus::BadUsage, &why.into())
     }
 
+    /// The same failure, or an interruption if a signal has ended the wait that failed.
+    pub(crate) fn unless_interrupted(self, is_interrupted: bool) -> Self {
+        Self { status: if is_interrupted { ExitStatus::Interrupted } else { self.status }, ..self }
+    }
+
     /// The failure of a command with several runs. If another run failed its verification, the exit
     /// status reports that, because a script must not mistake a loss for an error that it can retry.
     pub(crate) fn after_runs(self, has_loss: bool) -> Self {

@@ -15,6 +15,7 @@ use crate::run::embedded::default_replication;
 use crate::terminal::warn_once;
 use crate::workers::agent;
 use model::text::redacted;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// What the runs of an experiment have in common.
@@ -46,6 +47,7 @@ impl Held {
         if !base.dry_run {
             held.set(&mut runs, "seed", runtime::random::seed() >> 32, |run| &mut run.seed);
         }
+        check_named_topics(&runs)?;
         held.not_held = not_held(&runs);
         warn_of_incompressible_values(&runs);
         Ok(held)
@@ -150,6 +152,24 @@ impl Held {
             self.defaults.push(format!("--warmup={none}"));
         }
     }
+}
+
+/// Refuses runs that need different settings for one topic, which stays as the first one creates it.
+fn check_named_topics(runs: &[&mut Args]) -> Result<(), Failure> {
+    let mut first = BTreeMap::new();
+    for run in runs.iter().filter(|run| run.bootstrap_server.is_some() || run.data_dir.is_some()) {
+        let Some(topic) = &run.topic else { continue };
+        let settings = (run.partitions, run.replication_factor, &run.topic_config);
+        if *first.entry((topic, &run.bootstrap_server, &run.data_dir)).or_insert(settings)
+            != settings
+        {
+            return Err(Failure::usage(format!(
+                "the runs need different partitions, replicas or settings for --topic {topic}, which \
+                 stays after the first run; omit --topic, or give each run its own"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn differs<T: PartialEq>(runs: &[&mut Args], of: impl Fn(&Args) -> T) -> bool {

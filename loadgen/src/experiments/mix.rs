@@ -13,7 +13,7 @@ use crate::report::output::{Output, pretty};
 use crate::report::{html, markdown, summary};
 use crate::run::execute::execute;
 use crate::run::target::Target;
-use crate::run::topics::SharedTopics;
+use crate::run::topics::create_shared;
 use crate::session::{Session, StartBarrier};
 use crate::verdict::gate::Verdict;
 use crate::verdict::result::{RunResult, ThrottleFound};
@@ -89,12 +89,7 @@ pub(crate) async fn run(args: MixArgs, session: Session) -> Result<Ending, Failu
     let output = Output::create(args.run.output.as_deref(), "mix")?;
     let target = Target::of(&args.cluster(&loads)).inspect_err(|_| output.abandon())?;
     let options: Vec<&Args> = loads.iter().map(|load| &load.args).collect();
-    let mut shared = SharedTopics::of(&options);
-    if let Err(failure) = shared.create(&target).await {
-        shared.delete(&target).await;
-        output.abandon();
-        return Err(failure);
-    }
+    create_shared(&options, &target, &session).await.inspect_err(|_| output.abandon())?;
     let together = Rc::new(StartBarrier::of(loads.len()));
     let found: RefCell<Vec<Option<Result<RunResult, Failure>>>> =
         RefCell::new(loads.iter().map(|_| None).collect());
@@ -116,7 +111,6 @@ pub(crate) async fn run(args: MixArgs, session: Session) -> Result<Ending, Failu
         }
     });
     runtime::all(all.collect()).await;
-    shared.delete(&target).await;
     let (found, mut runs) = (found.into_inner(), Vec::new());
     let has_loss = found.iter().flatten().flatten().any(RunResult::has_failed_verification);
     for (text, result) in args.loads.iter().zip(found) {

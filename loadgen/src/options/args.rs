@@ -69,7 +69,8 @@ pub(crate) struct Args {
     #[arg(value_parser = client_security::parse)]
     #[serde(serialize_with = "file_of")]
     pub(crate) command_config: Option<CommandConfig>,
-    /// Topic to use; created if it does not exist [default: loadgen-RUN, deleted afterwards]
+    /// Topic to use. It is created if it does not exist, and never deleted [default: loadgen-RUN,
+    /// deleted afterwards]
     #[arg(long, help_heading = "Cluster")]
     pub(crate) topic: Option<String>,
     /// The existing topics that `kafka-perf consumer --include` selects instead.
@@ -92,13 +93,14 @@ pub(crate) struct Args {
     /// Configuration of new topics. An existing topic must already have this value
     #[arg(long, value_name = "KEY=VALUE", value_parser = amounts::setting, help_heading = "Cluster")]
     pub(crate) topic_config: Vec<String>,
-    /// Do not delete the topics and groups that this run created
+    /// Do not delete the topics and groups whose names this run chose
     #[arg(long, help_heading = "Cluster")]
     pub(crate) keep_topic: bool,
     /// Number of embedded brokers. Several brokers form a cluster and also act as its controllers
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=9), help_heading = "Cluster")]
     pub(crate) brokers: u32,
-    /// Data directory of the embedded broker [default: a temporary directory]
+    /// Data directory of the embedded broker. It must be new, empty or unchanged since loadgen
+    /// last used it [default: a temporary directory]
     #[arg(long, value_name = "DIR", help_heading = "Cluster")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Setting for the embedded broker; see `weir serve --help`
@@ -385,7 +387,7 @@ pub(crate) struct Args {
     #[serde(serialize_with = "duration_text")]
     pub(crate) lag_interval: Duration,
     /// Report the lag of your own consumer group on --topic, from its committed offsets. loadgen
-    /// never joins the group, changes its offsets or deletes the topic
+    /// never joins the group or changes its offsets
     #[arg(long, value_name = "GROUP", help_heading = "Measurement")]
     pub(crate) watch_group: Option<String>,
     /// Checks to apply to each consumed record
@@ -434,7 +436,8 @@ pub(crate) struct Args {
     /// Label for the report, in the form KEY=VALUE (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting, help_heading = "Output")]
     pub(crate) tag: Vec<String>,
-    /// Write the results of --assert to this file as JUnit XML
+    /// Write the verdict and the results of --assert to this file as JUnit XML. It replaces only an
+    /// earlier JUnit report
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     #[serde(skip)]
     pub(crate) junit: Option<PathBuf>,

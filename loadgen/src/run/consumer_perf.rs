@@ -4,9 +4,10 @@
 use crate::exit::{ExitStatus, Failure};
 use crate::options::args::Args;
 use crate::options::kafka_perf::ConsumerPerf;
+use crate::run::clean_up::Created;
 use crate::run::execute::Ready;
 use crate::run::target::Target;
-use crate::run::topics::{bootstrap, clean_up};
+use crate::run::topics::bootstrap;
 use crate::session::Session;
 use crate::terminal::{print_line, status};
 use crate::workers::pool::WorkerPool;
@@ -97,7 +98,20 @@ pub(super) async fn run(
         args.included_topics = matching_topics(&args, &target, pattern).await?;
         args.topics = args.included_topics.len() as u32;
     }
-    let mut ready = Ready::of(&args, &target).await?;
+    let mut created = Created::nothing();
+    let status = consume(&args, &target, tool, session, &mut created).await;
+    created.clean_up(&args, &target, session).await;
+    status
+}
+
+async fn consume(
+    args: &Args,
+    target: &Target,
+    tool: &ConsumerPerf,
+    session: &Session,
+    created: &mut Created,
+) -> Result<ExitStatus, Failure> {
+    let mut ready = Ready::of(args, target, created, session).await?;
     if !tool.from_latest {
         let mut starts = Vec::new();
         let layout = &ready.job.layout;
@@ -113,10 +127,10 @@ pub(super) async fn run(
             };
             starts.push(sending.await.map_err(Failure::unreachable)?);
         }
-        ready.job.progress = Arc::new(Progress::new(&args, starts.clone()));
+        ready.job.progress = Arc::new(Progress::new(args, starts.clone()));
         ready.job.starts = Arc::new(starts);
     }
-    let (run, began_ms) = (ready.job.run, clock::unix_ms());
+    let began_ms = clock::unix_ms();
     let mut workers = WorkerPool::start(ready.job)?;
     let time = |after: Duration| {
         model::calendar::format_utc(began_ms + after.as_millis() as i64, &tool.date_format)
@@ -140,7 +154,6 @@ pub(super) async fn run(
     if let Some(why) = workers.progress().refused() {
         return Err(Failure::unreachable(why));
     }
-    clean_up(&args, &target, &ready.created_topics, run).await;
     if last.records > printed.records || last.records == 0 {
         print(printed, last);
     }

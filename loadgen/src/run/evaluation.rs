@@ -302,7 +302,7 @@ pub(crate) fn evaluate(mut found: Measurements<'_>) -> RunResult {
     };
     conclude(&found, &mut result);
     result.diagnosis = diagnose(&found, &produced, &result);
-    result.redacted()
+    result
 }
 
 /// Evaluates the objectives, and sets the exit code, the verdict and the outcome.

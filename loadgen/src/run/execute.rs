@@ -11,6 +11,7 @@ use crate::report;
 use crate::report::ending::Ending;
 use crate::run::backlog::Backlog;
 use crate::run::broker_limits::BrokerLimits;
+use crate::run::clean_up::Created;
 use crate::run::drain::{Drain, drain};
 use crate::run::evaluation::{AbortReason, Measurements, evaluate};
 use crate::run::liveness::LivenessProbe;
@@ -21,7 +22,7 @@ use crate::run::received::Received;
 use crate::run::replicas::ReplicaMonitor;
 use crate::run::reread::{Reread, reread};
 use crate::run::target::Target;
-use crate::run::topics::{bootstrap, clean_up, delete_topics, settings_of, topics_of};
+use crate::run::topics::{bootstrap, settings_of, topics_of};
 use crate::run::watched_group::{GroupWatcher, await_backlog};
 use crate::run::{cluster, cold_reads, environment, registry};
 use crate::session::Session;
@@ -92,28 +93,17 @@ pub(super) struct Ready {
     environment: Environment,
     cluster: ClusterFound,
     topic_settings: BTreeMap<String, String>,
-    /// The topics that this run created.
-    pub(super) created_topics: Vec<String>,
     pub(super) job: Job,
     intervals: Receiver<Interval>,
 }
 
 impl Ready {
-    /// Creates the topics and checks that the run can start. If it cannot, they are deleted again.
-    pub(super) async fn of(args: &Args, target: &Target) -> Result<Self, Failure> {
-        let (run, mut created) = (random::seed() >> 16, Vec::new());
-        let ready = Self::prepare(args, target, run, &mut created).await;
-        if ready.is_err() && !created.is_empty() {
-            delete_topics(args, target, &created).await;
-        }
-        ready
-    }
-
-    async fn prepare(
+    /// Creates the topics and checks that the run can start. The caller cleans up `created`.
+    pub(super) async fn of(
         args: &Args,
         target: &Target,
-        run: u64,
-        created: &mut Vec<String>,
+        created: &mut Created,
+        session: &Session,
     ) -> Result<Self, Failure> {
         let seed = args.seed.unwrap_or_else(|| random::seed() >> 32);
         let environment = environment::describe(target.data_dir.as_deref());
@@ -124,7 +114,7 @@ impl Ready {
         // so before this run connects, or their time would count against its timeout.
         timer::sleep(Duration::from_millis(1)).await;
         let (mut connection, servers) = bootstrap(target.servers(), &args.client()).await?;
-        let views = topics_of(&mut connection, args, run, created).await?;
+        let views = topics_of(&mut connection, args, created, session).await?;
         cold_reads::require_tiered(&mut connection, args, &views).await?;
         let topic_settings = settings_of(&mut connection, &views[0].name).await;
         let cluster = cluster::identify(&mut connection, target, &views).await;
@@ -138,6 +128,10 @@ impl Ready {
         }
         let layout = Arc::new(layout);
         let schema_id = registry::register(args, &layout.topics).await?;
+        if schema_id.is_some() {
+            created.subjects =
+                created.topics.iter().map(|topic| registry::subject(topic)).collect();
+        }
         let mut args = args.clone();
         args.partitions = i32::try_from(layout.span_of(0).1).unwrap_or(i32::MAX);
         if let Some(agents) = args.agents.as_ref().filter(|_| args.producers.is_none()) {
@@ -152,11 +146,12 @@ impl Ready {
         } else {
             vec![0; layout.slots()]
         };
+        created.add_groups(&args);
         let (sender, intervals) = channel();
         let job = Job {
             args: Arc::clone(&args),
             layout,
-            run,
+            run: created.run,
             seed,
             servers,
             progress: Arc::new(Progress::new(&args, starts.clone())),
@@ -172,7 +167,6 @@ impl Ready {
             environment,
             cluster,
             topic_settings,
-            created_topics: created.clone(),
             job,
             intervals,
         })
@@ -276,11 +270,27 @@ pub(crate) async fn measure(
     session: &Session,
     dir: &Path,
 ) -> Result<(RunResult, Arc<Args>), Failure> {
+    let mut created = Created::nothing();
+    let measured = Box::pin(measure_and_leave(args, target, session, dir, &mut created)).await;
+    let remains = created.clean_up(args, target, session).await;
+    let (mut result, args) = measured?;
+    result.notes.extend(remains);
+    Ok((result.redacted(), args))
+}
+
+/// Performs one run, and adds what it leaves in the cluster to `created`.
+async fn measure_and_leave(
+    args: &Args,
+    target: &Target,
+    session: &Session,
+    dir: &Path,
+    created: &mut Created,
+) -> Result<(RunResult, Arc<Args>), Failure> {
     let metrics_server = MetricsServer::default();
     if let Some(address) = &args.metrics_listen {
         metrics_server.listen(address).map_err(Failure::usage)?;
     }
-    let mut ready = Ready::of(args, target).await?;
+    let mut ready = Ready::of(args, target, created, session).await?;
     let args = Arc::clone(&ready.args);
     let progress = Arc::clone(&ready.job.progress);
     let mut workers = match &args.agents {
@@ -315,9 +325,7 @@ pub(crate) async fn measure(
     };
     let is_interrupted = reread.error.is_some() && session.is_interrupted();
     let cut = cut.or(is_interrupted.then_some(AbortReason::Interrupted));
-    if !matches!(cut, Some(AbortReason::Unreachable(_))) {
-        clean_up(&args, target, &ready.created_topics, ready.job.run).await;
-    }
+    created.is_cluster_gone = matches!(cut, Some(AbortReason::Unreachable(_)));
     environment::complete(&mut ready.environment, monitor.stolen, args.io);
     let found = Measurements {
         args: &args,

@@ -12,10 +12,12 @@ use crate::report::output::Output;
 use crate::run::consumer_perf::{self, MB};
 use crate::run::execute::execute;
 use crate::run::target::Target;
+use crate::run::topic_changes::TopicChanges;
 use crate::run::topics::bootstrap;
 use crate::session::Session;
 use crate::terminal::{print_lines, print_status, status};
 use crate::verdict::result::{LatencyFound, RunResult};
+use wire::messages::CreatableTopic;
 
 /// The options of the run that a tool's arguments stand for.
 fn options_of(translated: Result<Translation, String>) -> Result<Args, Failure> {
@@ -44,7 +46,7 @@ pub(crate) async fn run(args: KafkaPerfArgs, session: Session) -> Result<ExitSta
 /// no time at which a given number of records is due.
 async fn produce(tool: &ProducerPerf, session: &Session) -> Result<ExitStatus, Failure> {
     let args = options_of(tool.translate())?;
-    create_topic(&args, &tool.topic).await?;
+    create_topic(&args, &tool.topic, session).await?;
     let mut warmup = None;
     if tool.warmup_records > 0 {
         let mut args = Args { num_records: Some(tool.warmup_records), ..args.clone() };
@@ -71,11 +73,14 @@ async fn produce(tool: &ProducerPerf, session: &Session) -> Result<ExitStatus, F
 }
 
 /// Creates a missing topic with the broker's defaults, as the Java producer's first request does.
-async fn create_topic(args: &Args, topic: &str) -> Result<(), Failure> {
+async fn create_topic(args: &Args, topic: &str, session: &Session) -> Result<(), Failure> {
     let (mut connection, _) = bootstrap(Target::of(args)?.servers(), &args.client()).await?;
     if client::describe(&mut connection, topic).await.map_err(Failure::unreachable)?.is_none() {
-        let created = client::create(&mut connection, topic, -1, -1, Vec::new());
-        created.await.map_err(Failure::unreachable)?;
+        let mut changes =
+            TopicChanges { connection: &mut connection, settings: &args.client(), session };
+        let new = CreatableTopic { name: topic.to_owned(), ..Default::default() };
+        changes.create(new).await.map_err(Failure::unreachable)?;
+        changes.await_leaders(topic).await.map_err(Failure::unreachable)?;
     }
     Ok(())
 }

@@ -6,6 +6,11 @@ use crate::options::args::Args;
 use http::HttpRequest;
 use model::text::redacted;
 
+/// The subject under which the schema of a topic's values is registered.
+pub(super) fn subject(topic: &str) -> String {
+    format!("{topic}-value")
+}
+
 /// Registers the payload's schema for each topic, as a producer's serializer does, and returns the
 /// schema ID.
 pub(super) async fn register(args: &Args, topics: &[String]) -> Result<Option<u32>, Failure> {
@@ -17,7 +22,7 @@ pub(super) async fn register(args: &Args, topics: &[String]) -> Result<Option<u3
     let request = request.map_err(|why| Failure::usage(format!("--schema-registry: {why}")))?;
     let mut id = None;
     for topic in topics {
-        let path = format!("/subjects/{topic}-value/versions");
+        let path = format!("/subjects/{}/versions", subject(topic));
         let named = |why: String| {
             Failure::unreachable(format!("--schema-registry {}: {path}: {why}", redacted(url)))
         };

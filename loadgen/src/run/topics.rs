@@ -1,26 +1,22 @@
-//! Finds or creates the topics of a run, and deletes them and the run's groups afterwards.
+//! Finds or creates the topics of a run, and reads their settings.
 
 use crate::exit::Failure;
-use crate::numbers::counted;
 use crate::options::applicability;
 use crate::options::args::Args;
 use crate::options::given::is_typed;
+use crate::run::clean_up::Created;
 use crate::run::target::Target;
-use crate::terminal::warn_once;
+use crate::run::topic_changes::TopicChanges;
+use crate::session::Session;
+use crate::terminal::status;
 use crate::workers::batch_sizing::MessageLimit;
-use crate::workers::consumer::group_id;
-use client::{Cluster, Connection, Settings, TopicView, create, delete, describe, open_any};
-use runtime::timer::within;
+use client::{ClientError, Connection, Settings, TopicView, describe, open_any};
+use model::ErrorCode;
 use std::collections::BTreeMap;
-use std::time::Duration;
 use wire::messages::{
-    CreatableTopicConfig, DeleteGroupsRequest, DeleteGroupsResponse, DescribeConfigsRequest,
-    DescribeConfigsResource, DescribeConfigsResponse, MetadataRequest, MetadataRequestTopic,
-    MetadataResponse,
+    CreatableTopic, CreatableTopicConfig, DescribeConfigsRequest, DescribeConfigsResource,
+    DescribeConfigsResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
-
-/// The timeout for each step of the clean-up. The first step that exceeds it ends the clean-up.
-const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Connects to the first bootstrap server that responds. Also returns the server list with that
 /// server first.
@@ -34,33 +30,71 @@ pub(crate) async fn bootstrap(
     Ok((connection, order.join(",")))
 }
 
-/// Finds or creates the topics of a run, and adds the names of the new ones to `created`.
-pub(crate) async fn topics_of(
+/// Finds or creates the topics of a run, and adds those that it named itself to `created`.
+pub(super) async fn topics_of(
     connection: &mut Connection,
     args: &Args,
-    run: u64,
-    created: &mut Vec<String>,
+    created: &mut Created,
+    session: &Session,
 ) -> Result<Vec<TopicView>, Failure> {
-    let name = args.topic.clone().unwrap_or_else(|| format!("loadgen-{run:012x}"));
-    let mut views = Vec::new();
+    let name = args.topic.clone().unwrap_or_else(|| format!("loadgen-{:012x}", created.run));
+    let is_own = args.topic.is_none() && args.included_topics.is_empty();
+    let mut changes = TopicChanges { connection, settings: &args.client(), session };
+    let (mut views, mut kept) = (Vec::new(), Vec::new());
+    let unreachable =
+        |why: ClientError| Failure::unreachable(why).unless_interrupted(session.is_interrupted());
     for number in 0..args.topics {
         let name = if args.topics == 1 { name.clone() } else { format!("{name}-{number}") };
         let name = args.included_topics.get(number as usize).cloned().unwrap_or(name);
-        if let Some(view) = describe(connection, &name).await.map_err(Failure::unreachable)? {
-            check_existing_topic(connection, args, &view).await?;
+        if let Some(view) = describe(changes.connection, &name).await.map_err(unreachable)? {
+            check_existing_topic(changes.connection, args, &view).await?;
             views.push(view);
             continue;
         }
-        let setting = |text: &String| {
-            let (key, value) = text.split_once('=').expect("checked when parsed");
-            CreatableTopicConfig { name: key.to_owned(), value: Some(value.to_owned()) }
-        };
-        let configs = args.topic_config.iter().map(setting).collect();
-        let view = create(connection, &name, args.partitions, args.replication_factor, configs);
-        views.push(view.await.map_err(Failure::unreachable)?);
-        created.push(name);
+        let is_new = changes.create(new_topic(args, &name)).await;
+        // A request that timed out or got no response may have created the topic.
+        let refusal = is_new.as_ref().err().and_then(ClientError::code);
+        if is_own && refusal.is_none_or(|error| error == ErrorCode::RequestTimedOut) {
+            created.topics.push(name.clone());
+        }
+        let is_new = is_new.map_err(unreachable)?;
+        let view = changes.await_leaders(&name).await.map_err(unreachable)?;
+        match is_new {
+            true => kept.extend((!is_own).then_some(name)),
+            false => check_existing_topic(changes.connection, args, &view).await?,
+        }
+        views.push(view);
+    }
+    if let ([first, others @ ..], Some(_)) = (&kept[..], &args.bootstrap_server) {
+        let others =
+            if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        status!(
+            "loadgen: created the topic {first}{others}; a topic that you name stays after the run"
+        );
     }
     Ok(views)
+}
+
+/// The value of each topic setting. A flag follows a file's value, and overrides it.
+fn wanted_settings(args: &Args) -> BTreeMap<&str, &str> {
+    args.topic_config
+        .iter()
+        .map(|text| text.split_once('=').expect("checked when parsed"))
+        .collect()
+}
+
+fn new_topic(args: &Args, name: &str) -> CreatableTopic {
+    let setting = |(name, value): (&str, &str)| CreatableTopicConfig {
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    };
+    CreatableTopic {
+        name: name.to_owned(),
+        num_partitions: Some(args.partitions),
+        replication_factor: Some(args.replication_factor).filter(|factor| *factor != -1),
+        configs: wanted_settings(args).into_iter().map(setting).collect(),
+        ..Default::default()
+    }
 }
 
 /// Checks that an existing topic matches the options. Its partition count is accepted unless
@@ -91,8 +125,7 @@ async fn check_existing_topic(
         return Ok(());
     }
     let settings = settings_of(connection, &view.name).await;
-    for setting in &args.topic_config {
-        let (key, value) = setting.split_once('=').expect("checked when parsed");
+    for (key, value) in wanted_settings(args) {
         let found = settings.get(key).map_or("(unknown)", String::as_str);
         if found != value {
             return Err(Failure::usage(format!(
@@ -148,87 +181,17 @@ pub(crate) async fn settings_of(
     entries.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect()
 }
 
-/// The topics that several concurrent runs name with `--topic`. They exist before the first run
-/// starts and until the last one ends, so that no run creates or deletes the topic of another.
-pub(crate) struct SharedTopics<'a> {
-    /// Each run that shares its `--topic`, with the topics that were created for it.
-    runs: Vec<(&'a Args, Vec<String>)>,
-}
-
-impl<'a> SharedTopics<'a> {
-    pub(crate) fn of(runs: &[&'a Args]) -> Self {
-        let users = |run: &Args| runs.iter().filter(|other| other.topic == run.topic).count();
-        let sharing = runs.iter().filter(|run| run.topic.is_some() && users(run) > 1);
-        Self { runs: sharing.map(|run| (*run, Vec::new())).collect() }
+/// Creates the topics that several concurrent runs name with `--topic`, in the order of the runs,
+/// so that the options of the first one apply.
+pub(crate) async fn create_shared(
+    runs: &[&Args],
+    target: &Target,
+    session: &Session,
+) -> Result<(), Failure> {
+    let users = |run: &Args| runs.iter().filter(|other| other.topic == run.topic).count();
+    for run in runs.iter().filter(|run| run.topic.is_some() && users(run) > 1) {
+        let (mut connection, _) = bootstrap(target.servers(), &run.client()).await?;
+        topics_of(&mut connection, run, &mut Created::nothing(), session).await?;
     }
-
-    pub(crate) async fn create(&mut self, target: &Target) -> Result<(), Failure> {
-        for (args, created) in &mut self.runs {
-            let (mut connection, _) = bootstrap(target.servers(), &args.client()).await?;
-            topics_of(&mut connection, args, 0, created).await?;
-        }
-        Ok(())
-    }
-
-    /// Deletes the created topics that none of their runs keeps.
-    pub(crate) async fn delete(&self, target: &Target) {
-        for (args, created) in &self.runs {
-            if !self.runs.iter().any(|(run, _)| run.topic == args.topic && keeps_topics(run)) {
-                delete_topics(args, target, created).await;
-            }
-        }
-    }
-}
-
-fn keeps_topics(args: &Args) -> bool {
-    // Deleting a topic would also delete the offsets of the watched group.
-    args.keep_topic || args.watch_group.is_some()
-}
-
-/// Deletes the topics that a run created, unless they are to be kept. If the cluster stops
-/// responding, it warns of the remaining topics and returns false.
-pub(super) async fn delete_topics(args: &Args, target: &Target, created: &[String]) -> bool {
-    if created.is_empty() || keeps_topics(args) || target.is_temporary() {
-        return true;
-    }
-    let mut remaining = created;
-    let opened = within(CLEAN_UP_TIMEOUT, open_any(target.servers(), &args.client())).await;
-    if let Some(Ok((mut connection, _))) = opened {
-        while let [topic, rest @ ..] = remaining {
-            let deleted = within(CLEAN_UP_TIMEOUT, delete(&mut connection, topic)).await;
-            let Some(Ok(())) = deleted else { break };
-            remaining = rest;
-        }
-    }
-    if let Some(first) = remaining.first() {
-        warn_once(&format!(
-            "{} of this run may remain, starting with {first}, because the cluster did not respond \
-             to DeleteTopics; list the cluster's topics and delete what remains",
-            counted(remaining.len() as f64, "topic")
-        ));
-    }
-    remaining.is_empty()
-}
-
-/// Deletes the topics and groups that a run created, unless they are to be kept.
-pub(crate) async fn clean_up(args: &Args, target: &Target, created: &[String], run: u64) {
-    let is_responding = delete_topics(args, target, created).await;
-    if is_responding && !args.keep_topic && !target.is_temporary() && args.consumer_count() > 0 {
-        delete_groups(args, target, run).await;
-    }
-}
-
-/// Deletes a run's groups until a request times out. The cluster expires those that remain.
-async fn delete_groups(args: &Args, target: &Target, run: u64) -> Option<()> {
-    let opened = within(CLEAN_UP_TIMEOUT, Cluster::open(target.servers(), &args.client())).await;
-    let (mut cluster, parts) = (opened?.ok()?, args.consumer_split().parts);
-    for index in 0..args.groups as usize * parts {
-        let group = group_id(args, run, index / parts, index % parts);
-        if let Ok(address) = within(CLEAN_UP_TIMEOUT, cluster.coordinator_of(&group)).await? {
-            let request = DeleteGroupsRequest { groups_names: vec![group] };
-            let deleting = cluster.request_at::<_, DeleteGroupsResponse>(&address, &request);
-            let _ = within(CLEAN_UP_TIMEOUT, deleting).await?;
-        }
-    }
-    Some(())
+    Ok(())
 }

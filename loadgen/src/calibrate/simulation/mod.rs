@@ -3,6 +3,8 @@
 //! loadgen runs unchanged in the simulator, against a stub cluster. The stub's ledger has the time
 //! of every step of every record, and the oracle computes from it what loadgen must report.
 
+mod catalog;
+mod clean_up;
 mod coordinator;
 mod experiments;
 mod lag;

@@ -84,9 +84,17 @@ pub(super) struct Cluster {
     pub(super) is_cleanup_a_fault: bool,
     /// The requests that the principal's ACLs do not allow.
     pub(super) denied: &'static [ApiKey],
+    /// Whether a topic must be created, at the controller. Otherwise every topic exists.
+    pub(super) has_zookeeper: bool,
+    /// The time after a topic's creation or deletion in which a quota rejects the next one.
+    pub(super) partition_change_interval: f64,
 }
 
 impl Cluster {
+    pub(super) fn controller(&self) -> usize {
+        self.brokers - 1
+    }
+
     pub(super) fn replicas(&self) -> usize {
         if self.replication_lag > 0.0 { self.brokers } else { 1 }
     }

@@ -1,5 +1,6 @@
 //! A stub cluster that keeps its logs in memory and enters everything that it does in a ledger.
 
+use super::catalog::Catalog;
 use super::coordinator::Group;
 use super::ledger::{Assignment, Commit, JITTER, Ledger, Record, nanos, now};
 use super::log::{Log, Read};
@@ -77,6 +78,7 @@ pub(super) struct Stub {
     appended: Rc<Notify>,
     /// The earliest time at which the next assignment may begin.
     next_assignment: Cell<f64>,
+    pub(super) catalog: RefCell<Catalog>,
 }
 
 /// The number at the end of the name of a topic or group, or 0 for a run's only topic.
@@ -96,6 +98,7 @@ impl Stub {
             run: RefCell::default(),
             appended: Rc::default(),
             next_assignment: Cell::new(0.0),
+            catalog: RefCell::default(),
         })
     }
 
@@ -181,6 +184,14 @@ impl Stub {
             ApiKey::ApiVersions => api_versions(&self.cluster).encode(out, version),
             ApiKey::Metadata => self.metadata(request!()).encode(out, version),
             ApiKey::DescribeConfigs => self.settings().encode(out, version),
+            ApiKey::CreateTopics | ApiKey::DeleteTopics | ApiKey::DeleteGroups => {
+                self.catalog.borrow_mut().respond(
+                    &self.cluster,
+                    peer.broker,
+                    (key, version, body),
+                    out,
+                );
+            }
             ApiKey::AddPartitionsToTxn => {
                 AddPartitionsToTxnResponse::default().encode(out, version)
             }
@@ -199,6 +210,7 @@ impl Stub {
             ApiKey::ListOffsets => self.list_offsets(request!()).encode(out, version),
             ApiKey::JoinGroup => {
                 let request: JoinGroupRequest = request!();
+                self.catalog.borrow_mut().groups.insert(request.group_id.clone());
                 self.group(&request.group_id).join(request).await.encode(out, version);
             }
             ApiKey::SyncGroup => {
@@ -252,9 +264,10 @@ impl Stub {
         EndTxnResponse::default()
     }
 
-    /// Every topic exists. The first topic of another run starts a new ledger.
+    /// The first topic of another run starts a new ledger.
     fn metadata(&self, request: MetadataRequest) -> MetadataResponse {
         let names = request.topics.unwrap_or_default().into_iter().filter_map(|topic| topic.name);
+        let names = names.filter(|name| self.catalog.borrow().has(&self.cluster, name));
         let topic = |name: String| {
             let run = name.split('-').nth(1).unwrap().to_owned();
             if self.ledger().run != run {
@@ -284,7 +297,13 @@ impl Stub {
             rack: None,
         };
         let brokers = (0..self.cluster.brokers).map(broker).collect();
-        MetadataResponse { brokers, topics: names.map(topic).collect(), ..Default::default() }
+        let controller_id = self.cluster.controller() as i32;
+        MetadataResponse {
+            brokers,
+            controller_id,
+            topics: names.map(topic).collect(),
+            ..Default::default()
+        }
     }
 
     fn list_offsets(&self, request: ListOffsetsRequest) -> ListOffsetsResponse {

@@ -1,5 +1,6 @@
 //! Runs loadgen's commands in the simulator, against stub clusters.
 
+use super::catalog::Catalog;
 use super::ledger::{Ledger, nanos};
 use super::scenario::{Cluster, Scenario};
 use super::stub::Stub;
@@ -29,6 +30,8 @@ pub(super) struct Ended {
     pub(super) exit_code: i32,
     /// The result of each run, with the stub's ledger of that run.
     pub(super) runs: Vec<(Value, Ledger)>,
+    /// The topics and groups that the first cluster has at the end.
+    pub(super) catalog: Catalog,
     dir: TemporaryDir,
 }
 
@@ -159,11 +162,12 @@ fn run_world(seed: u64, command: &str, scenario: &Scenario, clusters: &[Cluster]
     dirs.sort();
     let results = dirs.iter().chain([&out]).map(|dir| dir.join("result.json"));
     let mut with_ledger = |result: Value| {
-        let at = ledgers.iter().position(|ledger| result["run"] == ledger.run).unwrap();
-        (result, ledgers.remove(at))
+        let at = ledgers.iter().position(|ledger| result["run"] == ledger.run);
+        // The ledger of a topic that the user named has another name.
+        (result, at.map(|at| ledgers.remove(at)).unwrap_or_default())
     };
     let runs = results.filter(|path| path.exists()).map(|path| with_ledger(read(&path))).collect();
-    Ended { exit_code, runs, dir }
+    Ended { exit_code, runs, catalog: stubs[0].catalog.take(), dir }
 }
 
 /// Runs the world until `has_ended`, and suspends loadgen's machines during each run's pauses.

@@ -8,6 +8,7 @@ mod history;
 
 use crate::exit::Failure;
 use crate::options::args::Args;
+use crate::run::clean_up::Created;
 use crate::run::log_ends::LogEnds;
 use crate::run::target::Target;
 use crate::run::topics::{bootstrap, topics_of};
@@ -180,7 +181,8 @@ pub(super) async fn await_backlog(
 ) -> Result<(), Failure> {
     let Some(group) = &args.watch_group else { return Ok(()) };
     let (mut connection, servers) = bootstrap(target.servers(), &args.client()).await?;
-    let layout = Arc::new(Layout::new(topics_of(&mut connection, args, 0, &mut Vec::new()).await?));
+    let topics = topics_of(&mut connection, args, &mut Created::nothing(), session).await?;
+    let layout = Arc::new(Layout::new(topics));
     let watcher = GroupWatcher::start(args, &layout, &servers).await.expect("there is a group");
     // A consumer need not commit the transaction markers at the end of a partition.
     let markers = if args.is_transactional() { args.producer_count() } else { 1 };
