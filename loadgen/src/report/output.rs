@@ -9,6 +9,42 @@ use std::path::{Path, PathBuf};
 /// The free disk space that a command requires before it starts.
 const FREE_BYTES_MIN: i64 = 8_000_000;
 
+/// Every file that a command writes to its output directory.
+const FILES: [&str; 20] = [
+    "result.json",
+    "search.json",
+    "sweep.json",
+    "compare.json",
+    "plan.json",
+    "durability.json",
+    "mix.json",
+    "selftest.json",
+    "accuracy.json",
+    "omb.json",
+    "scenario.toml",
+    "report.html",
+    "report.md",
+    "report.txt",
+    "sweep.csv",
+    "chart.svg",
+    "lag.csv",
+    "series.jsonl",
+    "produce.hlog",
+    "end_to_end.hlog",
+];
+
+/// Refuses a directory in which a command could overwrite a file.
+fn check_unused(dir: &Path) -> Result<(), Failure> {
+    match FILES.iter().find(|name| dir.join(name).symlink_metadata().is_ok()) {
+        None => Ok(()),
+        Some(name) => Err(Failure::usage(format!(
+            "--output {}: the directory already contains a result or another file named {name}; \
+             choose another",
+            dir.display()
+        ))),
+    }
+}
+
 /// The output directory of a command, created before any run starts.
 pub(crate) struct Output {
     dir: PathBuf,
@@ -26,21 +62,7 @@ impl Output {
             },
             Path::to_owned,
         );
-        let holds = [
-            "result.json",
-            "search.json",
-            "sweep.json",
-            "compare.json",
-            "plan.json",
-            "durability.json",
-        ];
-        if holds.iter().any(|name| dir.join(name).exists()) {
-            let why = format!(
-                "--output {}: the directory already contains a result; choose another",
-                dir.display()
-            );
-            return Err(Failure::usage(why));
-        }
+        check_unused(&dir)?;
         std::fs::create_dir_all(&dir).map_err(|error| {
             Failure::usage(format!(
                 "--output {}: cannot create the directory: {error}",
@@ -64,6 +86,7 @@ impl Output {
     /// Creates a subdirectory for one of several runs.
     pub(crate) fn subdirectory(&self, name: &str) -> Result<PathBuf, Failure> {
         let dir = self.dir.join(name);
+        check_unused(&dir)?;
         std::fs::create_dir_all(&dir)
             .map_err(|error| Failure::usage(format!("{}: {error}", dir.display())))?;
         Ok(dir)
@@ -117,7 +140,9 @@ impl AppendFile {
     }
 }
 
+/// Writes one of `FILES`, which an `Output` has found to be unused or to be loadgen's own.
 pub(crate) fn write(dir: &Path, name: &str, text: &str) -> Result<(), Failure> {
+    assert!(FILES.contains(&name), "{name} is among the files that an output directory must lack");
     std::fs::write(dir.join(name), text)
         .map_err(|error| Failure::own(format!("{}/{name}: {error}", dir.display())))
 }
@@ -135,6 +160,15 @@ pub(crate) fn show(text: &str, dir: &Path) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn output_directory_may_have_other_files_but_none_that_a_command_writes() {
+        let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "output").unwrap();
+        for (name, is_accepted) in [("build.log", true), ("scenario.toml", false)] {
+            std::fs::write(dir.path().join(name), "of the user").unwrap();
+            assert_eq!(Output::create(Some(dir.path()), "run").is_ok(), is_accepted);
+        }
+    }
 
     #[test]
     fn append_to_a_full_disk_records_the_error_and_continues() {

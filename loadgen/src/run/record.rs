@@ -13,7 +13,7 @@ use client::{CommandConfig, Connection, Settings, describe, end_offsets, start_o
 use model::RecordBatch;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// `loadgen record`.
@@ -31,13 +31,15 @@ pub(crate) struct RecordArgs {
     /// Number of most recent records to read, over all partitions
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000), value_name = "N")]
     num_records: u64,
-    /// File to write [default: TOPIC.csv]
+    /// File to write, which must not exist yet [default: TOPIC.csv]
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
 }
 
 /// Reads the newest records of a topic and writes the recording.
 pub(crate) async fn run(args: RecordArgs, session: Session) -> Result<ExitStatus, Failure> {
+    let path = args.output.clone().unwrap_or_else(|| format!("{}.csv", args.topic).into());
+    check_unused(&path)?;
     let mut settings = Settings::plaintext("loadgen");
     if let Some(config) = &args.command_config {
         settings.security = Arc::clone(&config.security);
@@ -67,11 +69,22 @@ pub(crate) async fn run(args: RecordArgs, session: Session) -> Result<ExitStatus
     }
     records.sort_by_key(|record| record.at_ms);
     records.drain(..records.len().saturating_sub(args.num_records as usize));
-    let path = args.output.unwrap_or_else(|| format!("{}.csv", args.topic).into());
+    check_unused(&path)?;
     std::fs::write(&path, text_of(&records))
         .map_err(|error| Failure::own(format!("{}: {error}", path.display())))?;
     print_lines(&summary(&records, &path.display().to_string()));
     Ok(ExitStatus::Success)
+}
+
+/// Refuses a file that has content. A pipe or a device has none.
+fn check_unused(path: &Path) -> Result<(), Failure> {
+    match std::fs::metadata(path) {
+        Ok(found) if found.len() > 0 => Err(Failure::usage(format!(
+            "{} exists; remove it, or choose another file with --output",
+            path.display()
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Summarizes the recording and shows the command that replays it.

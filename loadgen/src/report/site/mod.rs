@@ -11,7 +11,6 @@ mod standing;
 mod trends;
 
 use super::html::{self, Html};
-use super::output::write;
 use super::{run_page, summary};
 use crate::exit::{ExitStatus, Failure};
 use crate::numbers::counted;
@@ -25,6 +24,9 @@ use std::path::PathBuf;
 /// The name of the folder whose run the index page shows in detail. If there is no such folder, the
 /// page shows the newest run.
 const HEADLINE: &str = "default";
+
+/// The title of the page, by which loadgen recognizes an index that it wrote.
+const TITLE: &str = "Benchmark results";
 
 const STYLE: &str = "a{color:light-dark(#0067a3,#56b4e9)}nav a{margin-right:1em;display:inline-block}\
 img{max-width:max(100%,600px)}.summary{font-size:.87em}.summary :is(th,td){text-align:left}\
@@ -57,10 +59,20 @@ pub(crate) fn run(args: &SiteArgs) -> Result<ExitStatus, Failure> {
             args.dir.display()
         )));
     }
-    write(&args.dir, "index.html", &page(&inventory))?;
+    write_index(&args.dir.join("index.html"), &page(&inventory))?;
     let results = counted(inventory.count() as f64, "result");
     print_line(&format!("{results}: {}/index.html", args.dir.display()));
     Ok(ExitStatus::Success)
+}
+
+/// Writes the page, unless the file exists and is not an earlier index of loadgen.
+fn write_index(path: &std::path::Path, page: &str) -> Result<(), Failure> {
+    let is_index = |text: String| text.contains(&format!("<title>{TITLE}</title>"));
+    if path.symlink_metadata().is_ok() && !std::fs::read_to_string(path).is_ok_and(is_index) {
+        let why = "the file exists, and loadgen did not write it; move it away";
+        return Err(Failure::usage(format!("{}: {why}", path.display())));
+    }
+    std::fs::write(path, page).map_err(|error| Failure::own(format!("{}: {error}", path.display())))
 }
 
 fn page(inventory: &Inventory) -> Html {
@@ -96,7 +108,7 @@ fn page(inventory: &Inventory) -> Html {
     let filled = sections.into_iter().filter(|(_, content)| !content.is_empty());
     let sections =
         filled.map(|(title, content)| (title, title.to_lowercase().replace(' ', "-"), content));
-    html::page("Benchmark results", STYLE, Index { sections: sections.collect() })
+    html::page(TITLE, STYLE, Index { sections: sections.collect() })
 }
 
 fn headline_run(run: &Run) -> Html {
