@@ -3,7 +3,7 @@
 use crate::exit::Failure;
 use crate::load::Warmup;
 use crate::options::args::Args;
-use crate::options::{applicability, given, scenario};
+use crate::options::{applicability, given, repeated, scenario};
 use crate::redaction;
 use crate::short_help;
 use crate::terminal::print_lines;
@@ -140,7 +140,8 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Fai
     let args: Vec<OsString> = args.into_iter().collect();
     let words: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
     let command = command();
-    let expanded = scenario::expand(args, &command).map_err(Failure::usage)?;
+    let expanded = scenario::expand(args.clone(), &command).map_err(Failure::usage)?;
+    repeated::check(&command, &args)?;
     let matched = command.clone().try_get_matches_from(&expanded.line);
     let matched = matched.inspect(|matches| given::record(&command, matches, &words));
     let mut cli = matched.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| {

@@ -3,7 +3,7 @@
 use crate::exit::Failure;
 use crate::options::args::Args;
 use crate::options::given::{self, Names};
-use crate::options::scenario;
+use crate::options::{repeated, scenario};
 use clap::{CommandFactory as _, Parser};
 use std::ffi::OsString;
 
@@ -78,6 +78,8 @@ impl Variant {
     /// of its own.
     pub(crate) fn of_flags(base: &Args, flags: &[String]) -> Result<Self, Failure> {
         let typed = given::names_in(&command(), flags);
+        let words = ["loadgen"].into_iter().chain(flags.iter().map(String::as_str));
+        repeated::check(&command(), &words.map(OsString::from).collect::<Vec<_>>())?;
         let mut flags = flags.to_vec();
         // As in a single run, a record limit turns off the default warm-up.
         if typed.contains("num-records") && !given::is_given("warmup") {

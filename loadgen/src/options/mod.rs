@@ -17,6 +17,7 @@ pub(crate) mod outline;
 pub(crate) mod pids;
 mod plan_upgrade;
 pub(crate) mod properties;
+pub(crate) mod repeated;
 pub(crate) mod scenario;
 pub(crate) mod stored_plan;
 pub(crate) mod topic_split;

@@ -77,7 +77,7 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
             if flag != "--scenario" {
                 flags.extend(omb::name(&text).map(|name| format!("--tag={}={name}", &flag[2..])));
             }
-            for note in notes {
+            for note in notes.into_iter().chain(replacements(&files, &flags, command)) {
                 status!("loadgen: {file}: {note}");
             }
             files.push((file, flags));
@@ -96,6 +96,25 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
     line.splice(at..at, files.iter().flat_map(|(_, flags)| flags).map(OsString::from));
     redaction::register(&line);
     Ok(Expanded { line, files })
+}
+
+/// A note for each earlier file in which `flags` replace the value of an option.
+fn replacements(
+    files: &[(String, Vec<String>)],
+    flags: &[String],
+    command: &clap::Command,
+) -> Vec<String> {
+    let name_of = |flag: &String| {
+        let option = given::find(command, flag.strip_prefix("--")?.split_once('=')?.0)?;
+        option.get_long().filter(|_| matches!(option.get_action(), ArgAction::Set))
+    };
+    let note = |(file, earlier): &(String, Vec<String>)| {
+        let changed = flags.iter().filter(|flag| !earlier.contains(flag)).filter_map(name_of);
+        let names: Vec<_> =
+            changed.filter(|name| earlier.iter().any(|flag| name_of(flag) == Some(name))).collect();
+        (!names.is_empty()).then(|| format!("this file overrides {} of {file}", names.join(", ")))
+    };
+    files.iter().filter_map(note).collect()
 }
 
 /// The JUnit files that a command line or its scenario files name, even if the line does not parse.
