@@ -215,9 +215,11 @@ fn combinations(base: &Args) -> Result<Vec<Combination>, Failure> {
     }
     // Only a typed flag selects one value, because a saved scenario.toml sets every option.
     for name in ["acks", "key"].into_iter().filter(|name| !is_typed(name)) {
-        applicability::unused(base, name, "durability varies it; only a flag selects one value");
+        applicability::unused(base, name, "durability varies it; only a flag selects one value")?;
     }
-    applicability::unused(base, "fault", "durability injects its own faults");
+    if !base.fault.is_empty() {
+        return Err(applicability::refusal("fault", "durability injects its own faults"));
+    }
     let all_acks = [("0", Acks::None), ("1", Acks::Leader), ("all", Acks::All)];
     let all_keys = match is_typed("key") {
         true => vec![base.key.to_string()],

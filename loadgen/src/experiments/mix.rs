@@ -44,7 +44,7 @@ impl MixArgs {
     fn variants(&self) -> Result<Vec<Variant>, Failure> {
         let loads = self.loads.iter().map(|text| Variant::of_text(&self.run, text));
         let loads: Vec<Variant> = loads.collect::<Result<_, _>>()?;
-        applicability::check_shared_cluster(&self.run, &loads);
+        applicability::check_shared_cluster(&self.run, &loads)?;
         applicability::check_several(&self.run, &loads)?;
         if loads.len() > 1 && !self.run.fault.is_empty() {
             return Err(Failure::usage(

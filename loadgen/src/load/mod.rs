@@ -204,7 +204,7 @@ impl FromStr for Rate {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if ["max", "-1", "0"].contains(&text) {
+        if ["max", "-1"].contains(&text) {
             return Ok(Self::Max);
         }
         let expected = "expected records per second (100000 or 100k), bytes per second (50MB or \
@@ -261,7 +261,7 @@ mod tests {
         assert_eq!("1.5M".parse(), Ok(Rate::Records(1_500_000.0)));
         assert_eq!("50MB".parse(), Ok(Rate::Bytes(50e6)));
         assert_eq!("64KiB/s".parse(), Ok(Rate::Bytes(65_536.0)));
-        for max in ["max", "-1", "0"] {
+        for max in ["max", "-1"] {
             assert_eq!(max.parse(), Ok(Rate::Max));
         }
         for bad in ["fast", "-5", "", "1e400", "kB"] {

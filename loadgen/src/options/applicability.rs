@@ -1,8 +1,7 @@
 //! The conditions under which each option of a run has an effect.
 //!
-//! An option that no run of the command would apply causes a warning, because scripts of earlier
-//! releases pass such flags and files are shared between commands. Only an objective that the run
-//! cannot measure is refused: the command would pass without having checked it.
+//! A flag that no run of the command would apply is refused. Such an option in a file causes a
+//! warning, because one file serves several commands and flags override parts of it.
 //! Options that contradict each other are refused from any source, by `Args::check`.
 
 use crate::exit::Failure;
@@ -171,7 +170,7 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
 ];
 
 /// Options that count as requested even if the user passes their default value as a flag, because
-/// that default is an ordinary quantity. Such a flag still causes a warning if it has no effect.
+/// that default is an ordinary quantity. Such a flag is still refused if it has no effect.
 const QUANTITIES: [&str; 3] = ["rate", "record-size", "duration"];
 
 impl Need {
@@ -286,7 +285,8 @@ fn unmet_by_objectives(run: &Args) -> Option<&'static str> {
         .then_some("broker.cpu needs the broker's process; set --broker-pid")
 }
 
-fn refusal(name: &str, why: &str) -> Failure {
+/// The error for an option that has no effect.
+pub(crate) fn refusal(name: &str, why: &str) -> Failure {
     Failure::usage(format!("--{name} cannot be applied: {why}"))
 }
 
@@ -299,14 +299,15 @@ pub(crate) fn ignored(name: &str, why: &str) {
     warn(format!("--{name} has no effect, and the run continues: {why}"));
 }
 
-/// Warns of an option that the command does not apply, if the user passed it as a flag or a file
-/// sets it to a value other than its default.
-pub(crate) fn unused(base: &Args, name: &str, why: &str) {
+/// Refuses an option that the command does not apply if it is a flag, and warns if a file sets it
+/// to a value other than its default.
+pub(crate) fn unused(base: &Args, name: &str, why: &str) -> Result<(), Failure> {
     if is_typed(name) {
-        ignored(name, why);
+        return Err(refusal(name, why));
     } else if is_given(name) && base.values().get(name) != flags::defaults().get(name) {
         note(name, why);
     }
+    Ok(())
 }
 
 /// Checks the options of a command with a single run.
@@ -323,22 +324,20 @@ pub(crate) fn check_several(base: &Args, runs: &[Variant]) -> Result<(), Failure
             SingleRun => "only a single run supports it; omit the option",
         };
         if *scope == SingleRun {
-            unused(base, name, why);
+            unused(base, name, why)?;
         }
         // A run that is meant to be a dry run must never start.
         let is_dry = |run: &Variant| *name == "dry-run" && run.args.dry_run;
-        if runs.iter().any(is_dry) {
+        if runs.iter().any(|run| is_dry(run) || run.typed.contains(*name)) {
             return Err(refusal(name, why));
-        } else if runs.iter().any(|run| run.typed.contains(*name)) {
-            ignored(name, why);
         }
     }
     check_needs(base, runs)
 }
 
-/// Warns of each cluster option that one run sets to another value than `base`, because all runs
+/// Refuses a cluster option that one run sets to another value than `base`, because all runs
 /// share one cluster.
-pub(crate) fn check_shared_cluster(base: &Args, runs: &[Variant]) {
+pub(crate) fn check_shared_cluster(base: &Args, runs: &[Variant]) -> Result<(), Failure> {
     let (shared, defaults) = (base.values(), flags::defaults());
     for run in runs {
         let values = run.args.values();
@@ -346,18 +345,22 @@ pub(crate) fn check_shared_cluster(base: &Args, runs: &[Variant]) {
             let value = values.get(*name);
             let is_set = run.typed.contains(*name) || value != defaults.get(*name);
             if is_set && value != shared.get(*name) {
-                ignored(name, "all loads share one cluster; move the option out of --load");
+                return Err(refusal(
+                    name,
+                    "all loads share one cluster; move the option out of --load",
+                ));
             }
         }
     }
+    Ok(())
 }
 
-fn first_unmet(needs: &[Need], run: &Args) -> Option<(Need, &'static str)> {
-    needs.iter().find_map(|need| Some((*need, need.unmet(run)?)))
+fn first_unmet(needs: &[Need], run: &Args) -> Option<&'static str> {
+    needs.iter().find_map(|need| need.unmet(run))
 }
 
-/// Warns of each option that has no effect in any of the runs for which it was set. Fails if such
-/// an option is an `--assert` flag whose objective cannot be measured.
+/// Refuses a flag that has no effect in any of the runs for which it was set, and warns of such an
+/// option in a file.
 fn check_needs(base: &Args, runs: &[Variant]) -> Result<(), Failure> {
     let (shared, defaults) = (base.values(), flags::defaults());
     let runs: Vec<(&Variant, Values)> = runs.iter().map(|run| (run, run.args.values())).collect();
@@ -365,7 +368,7 @@ fn check_needs(base: &Args, runs: &[Variant]) -> Result<(), Failure> {
         let unmet = |selected: &[&(&Variant, Values)], is_flag: bool| {
             let is_set = selected.iter().any(|(_, values)| values.get(name) != defaults.get(name));
             let reasons = selected.iter().map(|(run, _)| first_unmet(needs, &run.args));
-            let reasons: Vec<(Need, &str)> = reasons.collect::<Option<_>>()?;
+            let reasons: Vec<&str> = reasons.collect::<Option<_>>()?;
             reasons.first().copied().filter(|_| is_set || (is_flag && QUANTITIES.contains(&name)))
         };
         let mut flagged = vec![runs.iter().filter(|(run, _)| run.typed.contains(name)).collect()];
@@ -376,19 +379,14 @@ fn check_needs(base: &Args, runs: &[Variant]) -> Result<(), Failure> {
                 |values: &Values| value.is_some_and(Value::is_array) || values.get(name) == value;
             let keeping: Vec<_> = runs.iter().filter(|(_, values)| keeps(values)).collect();
             if keeping.is_empty() {
-                ignored(name, "every run has its own value for it; omit the option");
-                continue;
+                return Err(refusal(name, "every run has its own value for it; omit the option"));
             }
             flagged.push(keeping);
         }
-        match flagged.iter().find_map(|selected| unmet(selected, true)) {
-            Some((MeasuredObjectives, why)) => return Err(refusal(name, why)),
-            Some((_, why)) => ignored(name, why),
-            None => {
-                if let Some((_, why)) = unmet(&runs.iter().collect::<Vec<_>>(), false) {
-                    note(name, why);
-                }
-            }
+        if let Some(why) = flagged.iter().find_map(|selected| unmet(selected, true)) {
+            return Err(refusal(name, why));
+        } else if let Some(why) = unmet(&runs.iter().collect::<Vec<_>>(), false) {
+            note(name, why);
         }
     }
     Ok(())

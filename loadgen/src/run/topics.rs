@@ -117,8 +117,11 @@ async fn check_existing_topic(
         let found =
             replication_factor(connection, &view.name).await.map_err(Failure::unreachable)?;
         if found != wanted {
-            let why = format!("the topic {} exists with replication factor {found}", view.name);
-            applicability::ignored("replication-factor", &why);
+            let why = format!(
+                "the topic {} exists with replication factor {found}; omit the option",
+                view.name
+            );
+            return Err(applicability::refusal("replication-factor", &why));
         }
     }
     if args.topic_config.is_empty() {

@@ -182,6 +182,10 @@ fn contradictory_flags_are_refused_by_name() {
         ("mix|--load||--load||--fault|kill@1s", "--fault"),
         ("plan|--store-latency|600", "600ms or 600s"),
         ("durability|--enable-idempotence", "--acks"),
+        ("--rate|0", "max"),
+        ("compare|--acks 0 --acks 1|", "--acks is given twice"),
+        ("sweep|-b|127.0.0.1:1|--topic|t|--vary|partitions=1,3", "--topic t"),
+        ("--broker-config|metadata.log.dir=data", "--data-dir"),
     ] {
         let (code, text) = dry_run(line, &dir);
         assert!(code == Some(1) && text.contains(named), "{line}: {code:?} {text}");
@@ -217,8 +221,8 @@ fn time_without_a_unit_means_seconds_and_causes_one_warning() {
 }
 
 #[test]
-#[ignore = "uses real time: cargo xtask check"]
-fn a_flag_that_no_run_applies_causes_a_warning_and_the_run_continues() {
+#[ignore = "slow: cargo xtask check"]
+fn a_flag_that_no_run_applies_is_refused() {
     let dir = directory_with_inputs();
     for (line, flag) in [
         ("--consumers|0|--fetch-min-bytes|9", "--fetch-min-bytes"),
@@ -246,8 +250,8 @@ fn a_flag_that_no_run_applies_causes_a_warning_and_the_run_continues() {
         ("sweep|--vary|acks=0,1|--consumers|0|--verify|sequence", "--verify"),
     ] {
         let (code, text) = dry_run(line, &dir);
-        let note = format!("{flag} has no effect");
-        assert!(code == Some(0) && text.contains(&note), "{line}: {code:?} {text}");
+        let refusal = format!("{flag} cannot be applied");
+        assert!(code == Some(1) && text.contains(&refusal), "{line}: {code:?} {text}");
     }
 }
 

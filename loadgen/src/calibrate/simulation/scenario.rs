@@ -312,15 +312,14 @@ impl Scenario {
         if self.consumers == 0 { 0 } else { self.groups }
     }
 
-    /// The flags of the run, except for the rate and the addresses.
+    /// The flags of the run, except for its rate, its length and the addresses.
     pub(super) fn flags(&self) -> String {
         let ms = |seconds: f64| (seconds * 1e3).round();
         let Self { record_bytes, topics, partitions, producers, consumers, acks, .. } = self;
         let mut flags = format!(
             "--quiet --keep-topic --record-size {record_bytes} --topics {topics} --partitions \
              {partitions} --producers {producers} --consumers {consumers} --acks {acks} \
-             --duration {}ms --linger-ms {} --max-in-flight {} {}",
-            ms(self.duration),
+             --linger-ms {} --max-in-flight {} {}",
             ms(self.linger),
             self.max_in_flight,
             self.other_flags,

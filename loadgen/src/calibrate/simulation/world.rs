@@ -104,7 +104,11 @@ pub(super) fn simulate(
     scenario: &Scenario,
     clusters: &[Cluster],
 ) -> Ended {
-    simulate_line(seed, &format!("{command} {}", scenario.flags()), scenario, clusters)
+    let mut line = format!("{command} {}", scenario.flags());
+    if !line.contains("--num-records") {
+        line += &format!(" --duration {}ms", (scenario.duration * 1e3).round());
+    }
+    simulate_line(seed, &line, scenario, clusters)
 }
 
 /// Runs `loadgen COMMAND` without the scenario's flags. `OUT` stands for the output directory.

@@ -78,8 +78,7 @@ impl SearchArgs {
             run.assert.push(DEFAULT_OBJECTIVE.parse().expect("an objective"));
         }
         (run.quiet, run.dry_run, run.metrics_listen) = (true, false, None);
-        // Do not replay a recording, and sample the lag often enough to show its peak.
-        run.replay = None;
+        // Sample the lag often enough to show its trend.
         let confirmation = self.confirm_duration.map_or(Duration::MAX, Duration::from_secs_f64);
         run.lag_interval = run.lag_interval.min(self.run.duration.min(confirmation) / LAG_SAMPLES);
         run
@@ -109,15 +108,19 @@ impl SearchArgs {
         if let Some((_, why)) = conflicts.iter().find(|(applies, _)| *applies) {
             return Err(Failure::usage(*why));
         }
-        applicability::unused(run, "replay", "search needs a constant rate; sweep --replay-speed");
-        if self.confirm_duration.is_some() && !has_confirmations {
-            let why = "there is no timed confirmation with --confirm 0 or --num-records";
-            applicability::ignored("confirm-duration", why);
+        let without_effect = [
+            (run.replay.is_some(), "replay", "search needs a constant rate; sweep --replay-speed"),
+            (
+                self.confirm_duration.is_some() && !has_confirmations,
+                "confirm-duration",
+                "there is no timed confirmation with --confirm 0 or --num-records",
+            ),
+            (lag_is_sparse, "lag-interval", "a trial samples the lag at least 20 times"),
+        ];
+        if let Some((_, name, why)) = without_effect.iter().find(|(applies, ..)| *applies) {
+            return Err(applicability::refusal(name, why));
         }
-        if lag_is_sparse {
-            applicability::ignored("lag-interval", "a trial samples the lag at least 20 times");
-        }
-        applicability::unused(run, "rate", "search chooses the rates; set --from and --max");
+        applicability::unused(run, "rate", "search chooses the rates; set --from and --max")?;
         let [first, confirmation] =
             [false, true].map(|confirms| self.trial(self.from.min(self.max), confirms));
         first.check().and_then(|()| confirmation.check()).map_err(Failure::usage)?;
