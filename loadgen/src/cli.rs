@@ -3,6 +3,7 @@
 use crate::exit::Failure;
 use crate::load::Warmup;
 use crate::options::args::Args;
+use crate::options::scenario::Expanded;
 use crate::options::{applicability, given, repeated, scenario};
 use crate::redaction;
 use crate::short_help;
@@ -135,26 +136,40 @@ fn without_stray_secret(mut error: clap::Error, words: &[String]) -> clap::Error
     error
 }
 
-/// Parses the command line. Options from a scenario or workload file are inserted before the flags.
-pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Failure> {
-    let args: Vec<OsString> = args.into_iter().collect();
-    let words: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
-    let command = command();
-    let expanded = scenario::expand(args.clone(), &command).map_err(Failure::usage)?;
-    repeated::check(&command, &args)?;
+/// Parses a line that has the flags from its files. `words` is the line as the user typed it.
+fn parse_expanded(
+    command: &clap::Command,
+    expanded: &Expanded,
+    words: &[String],
+) -> Result<Cli, Failure> {
     let matched = command.clone().try_get_matches_from(&expanded.line);
-    let matched = matched.inspect(|matches| given::record(&command, matches, &words));
-    let mut cli = matched.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| {
+    let matched = matched.inspect(|matches| given::record(command, matches, words));
+    matched.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| {
         if !error.use_stderr() {
             let is_help = error.kind() == clap::error::ErrorKind::DisplayHelp;
-            match requested_short_help(&command, &words).filter(|_| is_help) {
+            match requested_short_help(command, words).filter(|_| is_help) {
                 Some(text) => print_lines(&text),
                 None => drop(error.print()),
             }
             std::process::exit(0);
         }
-        expanded.failure(&command, &without_stray_secret(error, &words))
-    })?;
+        expanded.failure(command, &without_stray_secret(error, words))
+    })
+}
+
+/// Parses the command line. Options from a scenario or workload file are inserted before the flags.
+pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Failure> {
+    let args: Vec<OsString> = args.into_iter().collect();
+    let words: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
+    let command = command();
+    let mut expanded = scenario::expand(args.clone(), &command).map_err(Failure::usage)?;
+    repeated::check(&command, &args)?;
+    let mut cli = parse_expanded(&command, &expanded, &words)?;
+    if let Some(run) = cli.run_args()
+        && expanded.add_client_file(run, |_| false)?
+    {
+        cli = parse_expanded(&command, &expanded, &words)?;
+    }
     // Subcommands validate each run's options later, since a run may add missing ones.
     if cli.command.is_none() {
         cli.run.check().map_err(Failure::usage)?;

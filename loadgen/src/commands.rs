@@ -5,7 +5,6 @@ use crate::cli::{self, Cli, Command};
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::{compare, durability, mix, plan, search, sweep};
 use crate::options::scenario;
-use crate::redaction;
 use crate::report;
 use crate::report::ending::Ending;
 use crate::report::junit::JunitFile;
@@ -62,7 +61,6 @@ impl Invocation {
 
 /// Runs the command if it needs no runtime, and otherwise returns `None`.
 pub(crate) fn run_offline(cli: &Cli) -> Option<Result<ExitStatus, Failure>> {
-    warn_of_unused_properties(cli);
     let outline = |text: String| {
         print_lines(&text);
         ExitStatus::Success
@@ -85,20 +83,6 @@ pub(crate) fn run_offline(cli: &Cli) -> Option<Result<ExitStatus, Failure>> {
         }
         _ => return None,
     })
-}
-
-fn warn_of_unused_properties(cli: &Cli) {
-    let config = cli.run_args().and_then(|run| run.command_config.as_ref());
-    if let Some(config) = config.filter(|config| !config.unused.is_empty()) {
-        let mut names: Vec<_> =
-            config.unused.iter().map(|name| redaction::property_name(name)).collect();
-        names.dedup();
-        let (path, names) = (config.path.display(), names.join(", "));
-        print_status(&format!(
-            "loadgen: {path}: ignoring {names}; only security settings are read from this file, so \
-             pass the others as flags"
-        ));
-    }
 }
 
 /// Runs a command that `run_offline` has left. Each future is boxed, because together they would

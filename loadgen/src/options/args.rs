@@ -64,7 +64,8 @@ pub(crate) struct Args {
         help_heading = "Cluster"
     )]
     pub(crate) bootstrap_server: Option<String>,
-    /// Kafka client properties file for TLS or SASL (security.protocol, ssl.*, sasl.*)
+    /// Kafka client properties file, for TLS, SASL and settings such as linger.ms. Other options
+    /// override it
     #[arg(long, env = variable("LOADGEN_COMMAND_CONFIG"), value_name = "FILE", help_heading = "Cluster")]
     #[arg(value_parser = client_security::parse)]
     #[serde(serialize_with = "file_of")]

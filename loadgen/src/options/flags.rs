@@ -3,6 +3,7 @@
 use crate::exit::Failure;
 use crate::options::args::Args;
 use crate::options::given::{self, Names};
+use crate::options::scenario::Expanded;
 use crate::options::{repeated, scenario};
 use clap::{CommandFactory as _, Parser};
 use std::ffi::OsString;
@@ -44,28 +45,37 @@ pub(crate) fn defaults() -> Values {
 
 /// Parses a run's options from flags. An error names the offending flag.
 pub(crate) fn parse_run(flags: impl IntoIterator<Item = OsString>) -> Result<Args, Failure> {
-    parse_behind(Vec::new(), flags)
+    checked(parse(&expand(flags)?)?)
 }
 
-/// Parses a run's options from the flags in `front`, then from the files that `flags` name, then
-/// from `flags`. The last value of an option wins.
-fn parse_behind(
-    front: Vec<String>,
-    flags: impl IntoIterator<Item = OsString>,
-) -> Result<Args, Failure> {
-    let command = command();
+fn expand(flags: impl IntoIterator<Item = OsString>) -> Result<Expanded, Failure> {
     let line = std::iter::once("loadgen".into()).chain(flags).collect();
-    let mut expanded = scenario::expand(line, &command).map_err(Failure::usage)?;
-    expanded.line.splice(1..1, front.into_iter().map(OsString::from));
-    let parsed = Line::try_parse_from(&expanded.line);
-    let Line { run } = parsed.map_err(|error| expanded.failure(&command, &error))?;
-    run.check().map_err(Failure::usage)?;
-    Ok(run)
+    scenario::expand(line, &command()).map_err(Failure::usage)
 }
 
-/// Returns `args` overridden by `flags`. An error names the offending flag.
+/// Parses a line in which the last value of an option wins.
+fn parse(expanded: &Expanded) -> Result<Args, Failure> {
+    let parsed = Line::try_parse_from(&expanded.line);
+    Ok(parsed.map_err(|error| expanded.failure(&command(), &error))?.run)
+}
+
+fn checked(run: Args) -> Result<Args, Failure> {
+    run.check().map(|()| run).map_err(Failure::usage)
+}
+
+/// Returns `args` overridden by `flags` and the files that these name. An error names the offending
+/// flag.
 pub(crate) fn with_flags(args: &Args, flags: &[String]) -> Result<Args, Failure> {
-    let mut run = parse_behind(scenario::flags_of(args), flags.iter().map(OsString::from))?;
+    let mut expanded = expand(flags.iter().map(OsString::from))?;
+    expanded.prepend(scenario::flags_of(args));
+    let mut run = parse(&expanded)?;
+    let client_file = |run: &Args| {
+        run.bootstrap_server.as_ref().and(run.command_config.as_ref()).map(|file| file.path.clone())
+    };
+    if client_file(&run) != client_file(args) && expanded.add_client_file(&run, given::is_given)? {
+        run = parse(&expanded)?;
+    }
+    let mut run = checked(run)?;
     run.quiet = args.quiet;
     run.omb_json |= args.omb_json;
     // The schema registry URL may contain a password, so it is not among the serialized options.

@@ -6,7 +6,7 @@ use crate::exit::Failure;
 use crate::options::args::Args;
 use crate::options::pids::Pids;
 use crate::options::properties::Translation;
-use crate::options::{given, omb, stored_plan};
+use crate::options::{client_security, given, omb, stored_plan};
 use crate::redaction;
 use crate::terminal::status;
 use clap::ArgAction;
@@ -27,9 +27,37 @@ pub(crate) struct Expanded {
     /// For each file, the option that names it (such as `--scenario a.toml`) and the flags that the
     /// file translates to.
     files: Vec<(String, Vec<String>)>,
+    /// The position in `line` of the first flag from a file.
+    start: usize,
 }
 
 impl Expanded {
+    /// Inserts the client properties of the run's `--command-config` as flags that all others
+    /// override, except those for which `is_set` holds. Returns whether the line has changed.
+    pub(crate) fn add_client_file(
+        &mut self,
+        run: &Args,
+        is_set: impl Fn(&str) -> bool,
+    ) -> Result<bool, Failure> {
+        let config = run.command_config.as_ref().filter(|_| run.bootstrap_server.is_some());
+        let Some(config) = config else { return Ok(false) };
+        let file = format!("--command-config {}", config.path.display());
+        let Translation { mut flags, notes } = client_security::flags(config)
+            .map_err(|why| Failure::usage(format!("{file}: {why}")))?;
+        notes.iter().for_each(|note| status!("loadgen: {file}: {note}"));
+        flags.retain(|flag| !is_set(flag[2..].split('=').next().unwrap_or_default()));
+        self.line.splice(self.start..self.start, flags.iter().map(OsString::from));
+        let has_changed = !flags.is_empty();
+        self.files.push((file, flags));
+        Ok(has_changed)
+    }
+
+    /// Inserts flags that those from files override.
+    pub(crate) fn prepend(&mut self, flags: Vec<String>) {
+        self.start += flags.len();
+        self.line.splice(1..1, flags.into_iter().map(OsString::from));
+    }
+
     /// The failure for a line that `command` did not parse. It names the file of an invalid value.
     pub(crate) fn failure(&self, command: &clap::Command, error: &clap::Error) -> Failure {
         let command = selected(command, &self.line);
@@ -95,7 +123,7 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
     let at = first.map_or(line.len(), |at| at + 1);
     line.splice(at..at, files.iter().flat_map(|(_, flags)| flags).map(OsString::from));
     redaction::register(&line);
-    Ok(Expanded { line, files })
+    Ok(Expanded { line, files, start: at })
 }
 
 /// A note for each earlier file in which `flags` replace the value of an option.

@@ -162,6 +162,8 @@ fn directory_with_inputs() -> TemporaryDir {
         ("replay.csv", "at_ms,key,key_bytes,value_bytes\n0,,,100\n"),
         ("shared.toml", "rate = 500\nacks = 1\nkey-size = 8\nbroker-pid = 4000000000\n"),
         ("small.toml", "record-size = 50\n"),
+        ("fast.toml", "rate = 900\n"),
+        ("client.properties", "linger.ms=7\nacks=1\nbootstrap.servers=other:1\ngroup.id=a\n"),
     ] {
         std::fs::write(dir.path().join(name), text).unwrap();
     }
@@ -263,6 +265,11 @@ fn a_dry_run_shows_the_options_that_take_effect() {
         ("--consumers|0|--groups|1", "consumers   none"),
         ("--scenario|shared.toml", "--key-size from a file cannot be applied"),
         ("--scenario|shared.toml|--scenario|small.toml", "--rate=500 --record-size=50"),
+        ("--scenario|shared.toml|--scenario|fast.toml", "overrides rate of --scenario shared.toml"),
+        ("-b|a:1|--command-config|client.properties|--acks|0", "--acks=0 --bootstrap-server=a:1"),
+        ("-b|a:1|--command-config|client.properties", "--linger-ms=7"),
+        ("-b|a:1|--command-config|client.properties", "ignoring group.id"),
+        ("mix|-b|a:1|--load|--command-config client.properties", "--linger-ms=7"),
         ("search|--scenario|shared.toml|--from|70", "--rate=70"),
         ("sweep|--vary|key=none,fixed|--key-size|8", "key=fixed"),
         ("sweep|--vary|num-records=10,20", "0s of warm-up, measured until 20 records"),
