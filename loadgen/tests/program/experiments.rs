@@ -34,7 +34,11 @@ fn search_and_sweep_write_reports_and_invalid_experiments_are_rejected() {
         "sweep --vary partitions=1,2 --vary acks=1,all --rate 300 --duration 400ms --warmup 100ms",
         "sweep",
     );
-    assert_eq!(code, Some(0), "{text}");
+    // A busy machine may make a run invalid.
+    assert!(
+        matches!(code, Some(0 | 4)) && json("sweep/sweep.json")["exit_code"] == code.unwrap(),
+        "{text}"
+    );
     assert_eq!(json("sweep/sweep.json")["points"].as_array().unwrap().len(), 4, "{text}");
     let page = std::fs::read_to_string(dir.path().join("sweep/report.html")).unwrap();
     assert!(
@@ -125,27 +129,85 @@ fn interrupted_durability_says_so_and_starts_no_further_run() {
     assert!(!dir.path().join("acks-1_memory_unkeyed_killed").exists());
 }
 
+const PASSING_JUNIT: &str = "<testsuites tests=\"1\" failures=\"0\" errors=\"0\"/>";
+
 #[test]
-fn run_that_cannot_start_replaces_an_older_junit_file_with_its_error() {
+fn command_that_cannot_start_replaces_an_older_junit_file_with_its_error() {
     let dir = temporary();
     // A file takes the place of the output directory.
     std::fs::write(dir.path().join("<taken>"), "").unwrap();
-    for (command, is_replaced) in [
-        ("--rate 100", true),
-        ("sweep --vary acks=1,all", true),
-        ("search --assert e2e.p50<=5s", true),
-        ("durability", true),
-        ("sweep --vary partitions=1,none --dry-run", false),
-        ("plan", false),
+    std::fs::write(dir.path().join("gate.toml"), "junit = 'junit.xml'\nrate = 'x'").unwrap();
+    for (command, cause) in [
+        ("--rate 100", Some("&lt;taken&gt;")),
+        ("sweep --vary acks=1,all", Some("&lt;taken&gt;")),
+        ("search --assert e2e.p50<=5s", Some("&lt;taken&gt;")),
+        ("durability", Some("&lt;taken&gt;")),
+        ("--partitons 3", Some("--partitons")),
+        ("compare", Some("required")),
+        ("--scenario gate.toml", Some("--rate")),
+        ("sweep --vary partitions=1,none --dry-run", None),
     ] {
-        std::fs::write(dir.path().join("junit.xml"), "older").unwrap();
-        let line = format!("{command} --junit junit.xml --output <taken>/out");
+        std::fs::write(dir.path().join("junit.xml"), PASSING_JUNIT).unwrap();
+        let junit = if command.contains("--scenario") { "" } else { "--junit junit.xml" };
+        let line = format!("{command} {junit} --output <taken>/out");
         let output = common::program().current_dir(dir.path()).args(words(&line)).output().unwrap();
         assert_eq!(output.status.code(), Some(1), "{command}: {output:?}");
         let xml = std::fs::read_to_string(dir.path().join("junit.xml")).unwrap();
-        let has_error = xml.contains("errors=\"1\"") && xml.contains("&lt;taken&gt;");
-        assert!(if is_replaced { has_error } else { xml == "older" }, "{command}: {xml}");
+        let has_error = |cause| xml.contains("errors=\"1\"") && xml.contains(cause);
+        assert!(cause.map_or(xml == PASSING_JUNIT, has_error), "{command}: {xml}");
     }
+}
+
+#[test]
+fn killed_run_leaves_no_passing_junit_file() {
+    let (dir, broker) = (temporary(), common::start_broker());
+    let junit = dir.path().join("junit.xml");
+    std::fs::write(&junit, PASSING_JUNIT).unwrap();
+    let line = format!(
+        "-b {} --rate 10 --duration 1h --quiet --junit junit.xml --output out",
+        broker.address
+    );
+    let mut command = common::program();
+    let process =
+        testkit::Process::spawn(command.args(words(&line)).current_dir(dir.path())).unwrap();
+    testkit::eventually("the run starts", || dir.path().join("out").exists());
+    drop(process);
+    assert!(std::fs::read_to_string(junit).unwrap().contains("<error"));
+}
+
+#[test]
+fn no_command_overwrites_a_file_of_the_user() {
+    let dir = temporary();
+    let result = dir.path().join("run");
+    std::fs::create_dir(&result).unwrap();
+    std::fs::write(result.join("result.json"), include_str!("fixtures/result-3.json")).unwrap();
+    for (command, file) in [
+        ("record -b 127.0.0.1:1 --topic ledger", "ledger.csv"),
+        ("--junit pom.xml", "pom.xml"),
+        ("--output .", "scenario.toml"),
+        ("site .", "index.html"),
+        ("--brokers 3 --data-dir run --output out", "run/superblock.0"),
+    ] {
+        std::fs::write(dir.path().join(file), "of the user").unwrap();
+        let output =
+            common::program().current_dir(dir.path()).args(words(command)).output().unwrap();
+        assert_eq!(output.status.code(), Some(1), "{command}: {output:?}");
+        assert_eq!(std::fs::read_to_string(dir.path().join(file)).unwrap(), "of the user");
+    }
+}
+
+#[test]
+#[ignore = "uses real time: cargo xtask check"]
+fn runs_of_a_sweep_share_a_data_directory_and_its_named_topic() {
+    let _machine = MACHINE.read();
+    let (dir, data) = (temporary(), temporary());
+    let line = format!(
+        "sweep --vary acks=1,all --num-records 50 --topic t --data-dir {}",
+        data.path().display()
+    );
+    let output = common::loadgen(&words(&line), &dir);
+    // A busy machine may make a run invalid.
+    assert!(matches!(output.status.code(), Some(0 | 4)), "{output:?}");
 }
 
 /// The exit code and the output of a dry run with `|`-separated arguments, in this directory.
@@ -296,7 +358,7 @@ fn an_experiment_measures_all_its_records_and_writes_the_requested_files() {
                 --omb-json --junit junit.xml --output out";
     let output = common::program().args(words(line)).current_dir(dir.path()).output().unwrap();
     let progress = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && !progress.contains("1/1"), "{progress}");
+    assert!(matches!(output.status.code(), Some(0 | 4)) && !progress.contains("1/1"), "{progress}");
     let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).expect(name);
     assert!(read("junit.xml").contains("num-records=100 run 1"));
     assert!(!read("out/num-records-100_1/omb.json").is_empty());

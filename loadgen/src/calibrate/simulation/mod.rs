@@ -7,6 +7,7 @@ mod catalog;
 mod clean_up;
 mod coordinator;
 mod experiments;
+mod gates;
 mod lag;
 mod ledger;
 mod link;

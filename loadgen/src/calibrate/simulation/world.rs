@@ -154,7 +154,7 @@ fn run_world(seed: u64, command: &str, scenario: &Scenario, clusters: &[Cluster]
         format!("loadgen {command} {agents} --output OUT").replace("OUT", out.to_str().unwrap());
     let ended = Rc::new(RefCell::new(None));
     let result = Rc::clone(&ended);
-    world.start(main, move || async move { drop(result.replace(Some(dispatch(line).await))) });
+    world.start(main, move || async move { _ = result.replace(Some(dispatch(line).await)) });
     run_with_pauses(&mut world, scenario, &stubs, &machines, &|| ended.borrow().is_some());
     let exit_code = ended.take().expect("the command ends") as i32;
     // With `acks=0`, requests can still be on their way.
