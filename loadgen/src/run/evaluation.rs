@@ -121,7 +121,7 @@ fn with_skipped_records(found: &Measurements<'_>, mut lag: GroupLag) -> GroupLag
 fn lag(found: &Measurements<'_>) -> Lag {
     let accounting = &found.monitor.accounting;
     let samples = &accounting.lag;
-    let groups = samples.groups(found.window, &accounting.history).into_iter();
+    let groups = accounting.groups(found.window).into_iter();
     Lag {
         interval_s: samples.interval.as_secs_f64(),
         samples: samples.count() as u64,
@@ -129,7 +129,7 @@ fn lag(found: &Measurements<'_>) -> Lag {
         errors: found.drain.errors,
         groups: groups.map(|lag| with_skipped_records(found, lag)).collect(),
         drain_s: found.drain.is_complete.then(|| accounting.history.drain_s()),
-        worst: samples.worst(),
+        worst: samples.worst(accounting.measurement()),
         end_records: accounting.total_lag(),
     }
 }

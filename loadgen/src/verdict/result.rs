@@ -544,6 +544,10 @@ pub(crate) struct PlaceLag {
     pub(crate) partition: i32,
     /// Pairs of (second of the measurement, lag in records).
     pub(crate) points: Vec<(f64, f64)>,
+    /// Pairs of (second of the measurement, highest lag since the previous pair). A stored result
+    /// may lack this field.
+    #[serde(default)]
+    pub(crate) peaks: Vec<(f64, f64)>,
 }
 
 /// One group's lag. A figure without a sample is null.
@@ -765,7 +769,7 @@ pub(crate) struct PartitionFound {
     pub(crate) leader: String,
     /// The acknowledged records of the whole run, including the warm-up.
     pub(crate) acknowledged_records: u64,
-    /// The highest lag of any group.
+    /// The highest lag of any group, including the warm-up and the drain.
     pub(crate) max_lag_records: Option<i64>,
 }
 
@@ -802,10 +806,25 @@ pub(crate) struct Sample {
     pub(crate) loadgen_cores: f64,
     /// The lag of each group at the last sample, or an empty list before the first.
     pub(crate) lag_records: Vec<i64>,
-    /// The acknowledged records that each group has not committed.
+    /// The acknowledged records that each group had not committed at that sample.
     pub(crate) lag_committed_records: Vec<Option<i64>>,
-    /// The highest age of an acknowledged, unprocessed record, from its scheduled send time.
+    /// The age of the oldest unprocessed record at that sample, from its scheduled send time.
     pub(crate) lag_time_max_ms: Option<f64>,
+    /// The peak of each group. A stored result may lack this field.
+    #[serde(default)]
+    pub(crate) lag_peaks: Vec<LagPeak>,
+}
+
+/// The highest lag of one group during one second.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct LagPeak {
+    /// The highest lag of each group at any instant of the interval. If the measurement covers only
+    /// a part of the interval, all peaks are those of that part.
+    pub(crate) records: i64,
+    /// The most acknowledged records that the group had not committed during the interval.
+    pub(crate) committed_records: i64,
+    /// The highest age of an acknowledged, unprocessed record during the interval.
+    pub(crate) time_ms: f64,
 }
 
 /// Latency bucket counts for each second.
@@ -898,7 +917,6 @@ impl RunResult {
         self.throughput.acknowledged_per_s * self.throughput.record_bytes / 1e6
     }
 
-    /// The highest lag of any group, or `None` without a sample.
     /// The records per second that a group processed on average, if the run had consumers.
     pub(crate) fn consumed_per_group_s(&self) -> Option<f64> {
         let groups = self.lag.groups.len();
@@ -909,6 +927,7 @@ impl RunResult {
         self.lag.groups.iter().any(GroupLag::is_growing)
     }
 
+    /// The highest lag of any group, or `None` without a sample.
     pub(crate) fn max_lag(&self) -> Option<i64> {
         self.lag.groups.iter().filter_map(|group| group.max_records).max()
     }

@@ -74,6 +74,7 @@ impl Oracle<'_> {
         self.within("lag/samples", Bounds(before_end, NEVER));
         (0..groups).for_each(|group| self.check_group(group, &times));
         self.check_lag_series();
+        self.check_peak_series(groups - 1);
         self.check_partitions(&times);
         self.check_drain();
     }
@@ -116,31 +117,59 @@ impl Oracle<'_> {
         low.into_iter().zip(high).map(|(low, high)| Bounds(low, high)).collect()
     }
 
-    /// The maxima cover every instant of the measurement, and not only the samples.
-    pub(super) fn check_peaks(&mut self, group: usize) {
-        let window = (self.window.0, self.window.1 + 1e-4);
-        let mut unprocessed = self.peaks(window, |steps| steps.processed[group]);
-        let uncommitted = self.peaks(window, |steps| steps.committed[group]).pop();
+    /// The highest lag of a group during `period`: in all partitions, in a single one, by committed
+    /// offsets, and in milliseconds.
+    fn group_peaks(&self, group: usize, period: (f64, f64)) -> [Bounds; 4] {
+        let mut unprocessed = self.peaks(period, |steps| steps.processed[group]);
+        let uncommitted = self.peaks(period, |steps| steps.committed[group]).pop();
         let age = max(self.records().map(|one| {
-            let periods = self.pending_periods(one, one.1.processed[group], window);
+            let periods = self.pending_periods(one, one.1.processed[group], period);
             let [low, high] = periods.map(|it| it.map_or(0.0, |(_, to)| to - one.0.scheduled));
             Bounds(low, high)
         }));
         // loadgen takes the records of a batch as evenly spaced, which they are not in a burst.
         let uneven = self.ledger.records.iter().filter(|_| self.scenario.has_bursts);
         let margin = uneven.map(|one| one.scheduled - one.batch_scheduled).fold(0.0, f64::max);
-        for (name, bounds) in [
-            ("max_records", unprocessed.pop().unwrap()),
-            ("max_partition_records", max(unprocessed)),
-            ("max_committed_records", uncommitted.unwrap()),
-            ("max_time_ms", self.in_ms(age.plus(Bounds::around(0.0, margin)))),
-        ] {
-            let path = format!("lag/groups/{group}/{name}");
+        let age_ms = self.in_ms(age.plus(Bounds::around(0.0, margin)));
+        [unprocessed.pop().unwrap(), max(unprocessed), uncommitted.unwrap(), age_ms]
+    }
+
+    /// The maxima cover every instant of the measurement, and not only the samples.
+    pub(super) fn check_peaks(&mut self, group: usize) {
+        let names = ["records", "partition_records", "committed_records", "time_ms"];
+        let peaks = self.group_peaks(group, (self.window.0, self.window.1 + 1e-4));
+        for (name, bounds) in names.into_iter().zip(peaks) {
+            let path = format!("lag/groups/{group}/max_{name}");
             match self.sample_times(self.window.0, self.window.1)[..] {
                 [] => self.equal(&path, Value::Null),
                 _ => self.within(&path, bounds),
             }
         }
+    }
+
+    /// The peaks of the timeline cover every instant of their seconds.
+    fn check_peak_series(&mut self, group: usize) {
+        let mut from = self.start;
+        for (index, sample) in self.reported("series").as_array().unwrap().iter().enumerate() {
+            let to = self.window.0 + 1e-4 + sample["at_s"].as_f64().unwrap().round();
+            let (start, end) = (from.max(self.window.0 + 1e-4), to.min(self.window.1 + 1e-4));
+            let period = if start + 1e-3 < end { (start, end) } else { (from, to) };
+            // The run can end during its last second.
+            if self.is_last_second(index) && period.0 > self.window.1 {
+                return;
+            }
+            let [records, _, committed, age] = self.group_peaks(group, (period.0 - 1e-4, period.1));
+            for (name, bounds) in
+                [("records", records), ("committed_records", committed), ("time_ms", age)]
+            {
+                self.within(&format!("series/{index}/lag_peaks/{group}/{name}"), bounds);
+            }
+            from = to;
+        }
+    }
+
+    fn is_last_second(&self, index: usize) -> bool {
+        self.reported(&format!("series/{}", index + 1)).is_null()
     }
 
     fn check_group(&mut self, group: usize, times: &[f64]) {
@@ -193,7 +222,8 @@ impl Oracle<'_> {
             };
             let mut age = Bounds(0.0, 0.0);
             if sample["lag_records"].as_array().unwrap().is_empty() {
-                self.require(&format!("{path}/lag_records"), false, "a sample");
+                let has_ended = self.is_last_second(index) && end > self.window.1 + 1e-3;
+                self.require(&format!("{path}/lag_records"), has_ended, "a sample");
                 continue;
             }
             for group in 0..self.scenario.groups {
@@ -225,6 +255,11 @@ impl Oracle<'_> {
                 let at = self.window.0 + 1e-4 + point[0].as_f64().unwrap();
                 let lag = self.unprocessed(group, at).by_partition[partition];
                 self.within(&format!("{path}/points/{index}/1"), lag);
+            }
+            let at = |index: usize| Some(self.window.0 + place["peaks"][index][0].as_f64()?);
+            if let Some((from, to)) = at(0).zip(at(1)) {
+                let peaks = self.peaks((from, to + 1e-4), |steps| steps.processed[group]);
+                self.within(&format!("{path}/peaks/1/1"), peaks[partition]);
             }
             self.within(&format!("{path}/group"), Bounds(0.0, self.scenario.groups as f64 - 1.0));
             self.within(

@@ -14,6 +14,7 @@ mod link;
 mod log;
 mod losses;
 mod oracle;
+mod peaks;
 mod scenario;
 mod slow_runs;
 mod stub;
@@ -37,6 +38,7 @@ fn run(seed: u64, scenario: &Scenario) -> (Value, Report) {
         command += " --assert lag.max<1G --assert lag.time.max<1h";
     }
     let mut ended = simulate(seed, &command, scenario, std::slice::from_ref(&scenario.cluster));
+    peaks::assert_agreement(&ended);
     let (result, ledger) = ended.runs.remove(0);
     let report = Oracle::new(scenario, &ledger, &result).compare();
     (result, report)

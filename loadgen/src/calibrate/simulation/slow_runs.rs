@@ -1,6 +1,7 @@
 //! Generated runs that check the length of the default warm-up and the diagnosis of a slow run.
 
 use super::oracle::Oracle;
+use super::peaks;
 use super::scenario::{Metrics, Period, Scenario, Stalled, pick};
 use super::world::{server, simulate, simulate_line};
 use runtime::random::Random;
@@ -53,7 +54,11 @@ fn default_warmup_lasts_until_the_backlog_is_gone_and_at_most_30_s() {
         let series = series.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
         assert_eq!(series.collect::<Value>(), result["series"]);
         let times = lag.lines().filter_map(|line| line.split(',').next()?.parse::<f64>().ok());
-        assert_eq!(result["lag"]["samples"], times.filter(|at| *at > -scenario.warmup).count());
+        // The end of the measurement has a row even if it has no sample.
+        let end_rows = usize::from(scenario.duration % scenario.lag_interval > 0.0);
+        let rows = times.filter(|at| *at > -scenario.warmup).count();
+        assert_eq!(result["lag"]["samples"], rows - end_rows);
+        peaks::assert_agreement(&ended);
     }
 }
 

@@ -24,6 +24,8 @@ const PLACES_WRITTEN_MAX: usize = 2_000;
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
 /// The number of partitions whose lag the report draws.
 const PLACES_SHOWN: usize = 5;
+const CSV_HEAD: &str = "at_s,group,topic,partition,end_offset,position,committed,peak_lag,\
+                        group_peak_lag,group_peak_lag_ms\n";
 
 /// The lag of all groups at one time.
 pub(crate) struct LagSample {
@@ -34,6 +36,13 @@ pub(crate) struct LagSample {
     places: Vec<i64>,
 }
 
+/// The peaks that `lag.csv` has for one time: that of a sample, or the end of the measurement.
+struct Row {
+    at: Nanos,
+    /// The highest lag since the previous row, for each pair of group and partition.
+    peaks: Vec<i64>,
+}
+
 /// The lag samples of a run.
 pub(crate) struct LagSamples {
     pub(crate) interval: Duration,
@@ -41,10 +50,15 @@ pub(crate) struct LagSamples {
     layout: Arc<Layout>,
     progress: Arc<Progress>,
     samples: Vec<LagSample>,
+    rows: Vec<Row>,
     pub(super) peaks: Peaks,
     csv: Option<AppendFile>,
-    /// The lines of `lag.csv` that still lack their time, by sample.
+    /// The lines of `lag.csv` that still lack their time, by row.
     unwritten: Vec<(Nanos, String)>,
+}
+
+fn streams_of(slot: usize, streams: &Streams) -> impl Iterator<Item = (&Stream, &Outstanding)> {
+    streams.range(Stream(slot as u32, None)..=Stream(slot as u32, Some(u32::MAX)))
 }
 
 impl LagSamples {
@@ -55,7 +69,7 @@ impl LagSamples {
         let is_written = job.layout.slots() * job.args.groups as usize <= PLACES_WRITTEN_MAX;
         let mut csv = is_written.then(|| AppendFile::new(dir.join("lag.csv")));
         if let Some(csv) = &mut csv {
-            csv.append(b"at_s,group,topic,partition,end_offset,position,committed\n");
+            csv.append(CSV_HEAD.as_bytes());
         }
         Self {
             interval: job.args.lag_interval.max(INTERVAL_MIN),
@@ -63,6 +77,7 @@ impl LagSamples {
             layout: Arc::clone(&job.layout),
             progress: Arc::clone(&job.progress),
             samples: Vec::new(),
+            rows: Vec::new(),
             peaks: Peaks::new(groups, job.layout.slots()),
             csv,
             unwritten: Vec::new(),
@@ -72,11 +87,10 @@ impl LagSamples {
     pub(super) fn sample(&mut self, at: Nanos, streams: &Streams) {
         let (slots, groups) = (self.layout.slots(), vec![GroupSample::default(); self.groups]);
         let places = vec![0; if self.csv.is_some() { self.groups * slots } else { 0 }];
-        let (mut sample, mut lines) = (LagSample { at, groups, places }, String::new());
+        let mut sample = LagSample { at, groups, places };
         for slot in 0..slots {
             let mut unprocessed = vec![Pending::NONE; self.groups];
-            let own = Stream(slot as u32, None)..=Stream(slot as u32, Some(u32::MAX));
-            for (_, stream) in streams.range(own.clone()) {
+            for (_, stream) in streams_of(slot, streams) {
                 stream.visit_pending(Stage::Processed, |group, pending| {
                     unprocessed[group] = unprocessed[group].plus(pending);
                 });
@@ -87,23 +101,38 @@ impl LagSamples {
             for (group, pending) in unprocessed.into_iter().enumerate() {
                 let (total, records) = (&mut sample.groups[group], pending.records as i64);
                 total.records += records;
-                total.max_partition = total.max_partition.max(records);
                 total.age_ms = total.age_ms.max(at.since(pending.scheduled) as f64 / 1e6);
                 if let Some(place) = sample.places.get_mut(group * slots + slot) {
                     *place = records;
-                    self.write_line(&mut lines, (group, slot), streams.range(own.clone()));
                 }
             }
         }
+        self.samples.push(sample);
+    }
+
+    /// Adds the offsets at `at` and the peaks since the previous row to `lag.csv`.
+    pub(super) fn add_row(&mut self, at: Nanos, streams: &Streams) {
+        if self.csv.is_none() {
+            return;
+        }
+        let groups = self.peaks.between(self.rows.last().map_or(Nanos(0), |row| row.at), at);
+        let (slots, peaks) = (self.layout.slots(), self.peaks.take_partition_peaks());
+        let mut lines = String::new();
+        for slot in 0..slots {
+            for (group, GroupSample { records, age_ms, .. }) in groups.iter().enumerate() {
+                self.write_offsets(&mut lines, (group, slot), streams);
+                let _ = writeln!(lines, ",{},{records},{age_ms:.3}", peaks[group * slots + slot]);
+            }
+        }
+        self.rows.push(Row { at, peaks });
         // The times count from the start of the measurement, which an automatic warm-up delays.
         self.unwritten.push((at, lines));
         if !self.progress.is_settling() {
             self.flush();
         }
-        self.samples.push(sample);
     }
 
-    /// Appends the unwritten samples to `lag.csv`.
+    /// Appends the unwritten rows to `lag.csv`.
     pub(crate) fn flush(&mut self) {
         for (at, lines) in self.unwritten.drain(..) {
             let time = format!("{:.3},", self.progress.window().second_of(at));
@@ -112,16 +141,11 @@ impl LagSamples {
         }
     }
 
-    /// Appends the line of `lag.csv` for a group and a partition with these streams.
-    fn write_line<'s>(
-        &self,
-        lines: &mut String,
-        (group, slot): (usize, usize),
-        streams: impl Iterator<Item = (&'s Stream, &'s Outstanding)>,
-    ) {
+    /// Appends the cells of `lag.csv` that name a group and a partition, and give their offsets.
+    fn write_offsets(&self, lines: &mut String, (group, slot): (usize, usize), streams: &Streams) {
         let start = u64::try_from(self.progress.starts[slot]).unwrap_or(0);
         let mut offsets = [start; 3];
-        for (Stream(_, producer), stream) in streams {
+        for (Stream(_, producer), stream) in streams_of(slot, streams) {
             let [position, committed] =
                 [Stage::Processed, Stage::Committed].map(|stage| stream.position(stage, group));
             // Sequence numbers count from 0, and offsets from the run's start offset.
@@ -135,7 +159,7 @@ impl LagSamples {
         let ([end, position, committed], (topic, partition)) = (offsets, self.layout.place(slot));
         let committed = if committed > start { committed.to_string() } else { String::new() };
         let topic = csv::cell(topic);
-        let _ = writeln!(lines, "{group},{topic},{partition},{end},{position},{committed}");
+        let _ = write!(lines, "{group},{topic},{partition},{end},{position},{committed}");
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -157,24 +181,27 @@ impl LagSamples {
     }
 
     /// Summarizes each group's lag during the measurement.
-    pub(crate) fn groups(&self, window: Window, history: &History) -> Vec<GroupLag> {
+    pub(super) fn groups(
+        &self,
+        window: Window,
+        peaks: &[GroupSample],
+        history: &History,
+    ) -> Vec<GroupLag> {
         let of = |group: usize| {
             let samples =
                 || self.measured(window).iter().map(|sample| (sample.at, sample.groups[group]));
-            let peak = self.peaks.of(group, window.end() < self.progress.window().end());
-            let max =
-                |of: fn(GroupSample) -> i64| samples().map(|(_, lag)| of(lag).max(of(peak))).max();
+            let peak = peaks.get(group).filter(|_| !self.measured(window).is_empty());
             let points: Vec<(f64, f64)> =
                 samples().map(|(at, lag)| (window.second_of(at), lag.records as f64)).collect();
             let total = points.iter().map(|(_, lag)| *lag).reduce(|sum, lag| sum + lag);
             let trend = history.trend(group, history.scheduled_part(window));
             GroupLag {
                 group,
-                max_records: max(|lag| lag.records),
+                max_records: peak.map(|peak| peak.records),
                 mean_records: total.map(|total| total / points.len() as f64),
-                max_partition_records: max(|lag| lag.max_partition),
-                max_committed_records: max(|lag| lag.uncommitted),
-                max_time_ms: samples().map(|(_, lag)| lag.age_ms.max(peak.age_ms)).reduce(f64::max),
+                max_partition_records: peak.map(|peak| peak.max_partition),
+                max_committed_records: peak.map(|peak| peak.uncommitted),
+                max_time_ms: peak.map(|peak| peak.age_ms),
                 growth_per_s: trend.growth_per_s,
                 slope_per_s: theil_sen(&points),
                 trend: trend.name.to_owned(),
@@ -183,12 +210,14 @@ impl LagSamples {
         (0..self.groups).map(of).collect()
     }
 
-    /// The lag series of the partitions with the highest peak lag.
-    pub(crate) fn worst(&self) -> Vec<PlaceLag> {
-        let (slots, window) = (self.layout.slots(), self.progress.window());
-        let places = self.samples.first().map_or(0, |sample| sample.places.len());
-        let largest =
-            |place: usize| self.samples.iter().map(|s| s.places[place]).max().unwrap_or(0);
+    /// The lag series of the partitions with the highest peak lag during the measurement.
+    pub(crate) fn worst(&self, window: Window) -> Vec<PlaceLag> {
+        let slots = self.layout.slots();
+        let places = self.rows.first().map_or(0, |row| row.peaks.len());
+        let is_measured = |row: &&Row| window.start() < row.at && row.at <= window.end();
+        let largest = |place: usize| {
+            self.rows.iter().filter(is_measured).map(|row| row.peaks[place]).max().unwrap_or(0)
+        };
         let mut ranked: Vec<(i64, usize)> = (0..places)
             .map(|place| (largest(place), place))
             .filter(|(most, _)| *most > 0)
@@ -198,11 +227,13 @@ impl LagSamples {
             let (topic, partition) = self.layout.place(place % slots);
             let point =
                 |sample: &LagSample| (window.second_of(sample.at), sample.places[place] as f64);
+            let peak = |row: &Row| (window.second_of(row.at), row.peaks[place] as f64);
             PlaceLag {
                 group: place / slots,
                 topic: topic.to_owned(),
                 partition,
                 points: self.samples.iter().map(point).collect(),
+                peaks: self.rows.iter().map(peak).collect(),
             }
         };
         ranked.iter().take(PLACES_SHOWN).map(of).collect()

@@ -15,7 +15,7 @@ use crate::run::metrics_server::MetricsServer;
 use crate::run::screen::{DashboardData, Screen};
 use crate::run::target::Target;
 use crate::run::warmup::{Second, has_settled, is_steady, overdue_s};
-use crate::verdict::result::{Heat, Sample, StageFound};
+use crate::verdict::result::{Heat, LagPeak, Sample, StageFound};
 use crate::workers::pool::Job;
 use crate::workers::progress::{INTERVAL, Interval, Progress, Window};
 use crate::workers::worker_thread::own_usage;
@@ -199,6 +199,7 @@ impl<'t> Monitor<'t> {
             self.publish(pending, received);
         }
         self.timeline.receive(received.try_iter());
+        self.publish_last_second(received);
         while let Some(second) = self.timeline.first_waiting() {
             let second = second.max(self.closed_second + 1);
             self.close_second(second, clock::now());
@@ -207,6 +208,18 @@ impl<'t> Monitor<'t> {
         self.heat = std::mem::take(&mut self.timeline.heat);
         self.write_series();
         self.accounting.lag.flush();
+    }
+
+    /// Adds a sample for the incomplete second in which the run ends, if the summary has a maximum
+    /// that may lie in it.
+    fn publish_last_second(&mut self, received: &Receiver<Interval>) {
+        let (now, end) = (clock::now(), self.accounting.measurement().end());
+        let is_measured = self.progress.end_of(self.closed_second) < end && end <= now;
+        if is_measured || self.timeline.awaits_highest_end_to_end() {
+            let second = self.progress.second_at(now).max(self.closed_second + 1);
+            let sample = self.usage_sample(now);
+            self.publish(Pending { sample, second }, received);
+        }
     }
 
     /// Ends an automatic warm-up that has stabilized or reached its time limit, and returns the
@@ -307,7 +320,13 @@ impl<'t> Monitor<'t> {
     /// Takes the resource usage of the second that has just ended.
     fn end_second(&mut self, now: Nanos) {
         self.next = next_second(now, self.window.start());
-        let (seconds, (own, broker, _)) = (now.since(self.last.0) as f64 / 1e9, self.take());
+        let (sample, second) = (self.usage_sample(now), self.progress.second_at(now));
+        self.pending.push_back(Pending { sample, second: second.saturating_sub(1) });
+    }
+
+    /// A sample with the resource usage since the previous one.
+    fn usage_sample(&mut self, now: Nanos) -> Sample {
+        let (seconds, (own, broker, _)) = (now.since(self.last.0).max(1) as f64 / 1e9, self.take());
         let cores = |before: &Usage, after: &Usage| {
             ((after.user_s + after.system_s) - (before.user_s + before.system_s)).max(0.0) / seconds
         };
@@ -318,11 +337,10 @@ impl<'t> Monitor<'t> {
             ..Sample::default()
         };
         self.last = (now, own, broker);
-        let second = self.progress.second_at(now).saturating_sub(1);
-        self.pending.push_back(Pending { sample, second });
+        sample
     }
 
-    /// Adds the rates and the lag at the end of a second to its sample.
+    /// Adds the rates of a second, its peak lag and the lag at its end to its sample.
     fn add_counts(&self, sample: &mut Sample, second: u64) {
         let from = self.progress.end_of(self.closed_second).max(self.progress.starts_at());
         let end = self.progress.end_of(second);
@@ -339,6 +357,12 @@ impl<'t> Monitor<'t> {
         sample.lag_records = groups.clone().map(|lag| lag.records).collect();
         sample.lag_committed_records = groups.clone().map(|lag| Some(lag.uncommitted)).collect();
         sample.lag_time_max_ms = groups.map(|lag| lag.age_ms).reduce(f64::max);
+        let peaks = self.accounting.peaks(from, end).into_iter().map(|peak| LagPeak {
+            records: peak.records,
+            committed_records: peak.uncommitted,
+            time_ms: peak.age_ms,
+        });
+        sample.lag_peaks = peaks.collect();
     }
 
     /// Completes the sample of a second, and appends it to the time series.

@@ -68,6 +68,12 @@ impl Timeline {
         self.waiting.iter().map(|interval| interval.second).min()
     }
 
+    /// Whether the highest end-to-end latency of the measurement is in a waiting histogram.
+    pub(super) fn awaits_highest_end_to_end(&self) -> bool {
+        let mut waiting = self.waiting.iter().filter(|interval| interval.kind == Kind::EndToEnd);
+        waiting.any(|interval| interval.latency.max_ms() > self.e2e.max_ms())
+    }
+
     /// Merges the waiting histograms up to `second` into one heat map column and one histogram log
     /// entry. Returns the merged produce and end-to-end latencies, including those of warm-up
     /// records.
