@@ -434,7 +434,9 @@ async fn watch(
                     .or_else(refused)
                     .or_else(|| liveness.gone().map(AbortReason::Unreachable))
             {
-                cut = Some((clock::now(), why));
+                let now = clock::now();
+                cut = Some((now, why));
+                monitor.accounting.end_measurement(now);
                 workers.stop();
             }
         }
@@ -453,6 +455,7 @@ async fn watch(
     let work = race(work, Box::pin(broker_limits.watch(&ready.job, target)));
     let ((cut, cold_reads), _) = both(both(work, cold), others).await;
     let window = measured_window(args, progress.window(), cut.as_ref().map(|(at, _)| *at));
+    monitor.accounting.end_measurement(window.end());
     monitor.close();
     monitor.scrape_stages().await;
     Watched {
