@@ -15,9 +15,13 @@ const LOG_SHARE_MIN: f64 = 1e-6;
 /// points, and only the highest point of each group is drawn.
 const POINTS_MAX: usize = 600;
 
-/// A palette that most colour-blind readers can distinguish (Okabe, Ito 2008).
+/// A palette that most colour-blind readers can distinguish (Okabe, Ito 2008). The colour of the
+/// text replaces its black, which a dark page would hide.
 const COLOURS: [&str; 8] =
-    ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#7f7f7f", "#000000"];
+    ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#7f7f7f", "currentColor"];
+
+/// The style sheet sets this colour for a light and a dark page.
+const HEAT_COLOUR: &str = "var(--heat)";
 
 /// One line of a chart.
 pub(crate) struct Line {
@@ -72,6 +76,9 @@ pub(crate) struct Chart<'c> {
     pub(crate) y_scale: Scale,
     /// A fixed x range, which aligns charts that are stacked vertically.
     pub(crate) x_range: Option<(f64, f64)>,
+    /// Whether a value describes the whole interval that ends at its x. It is then drawn as a step,
+    /// so that a peak of the warm-up does not slope into the measurement.
+    pub(crate) has_steps: bool,
     /// The x ranges with a background colour, such as warm-up and faults, as (from, to, CSS class).
     pub(crate) shaded: Vec<(f64, f64, &'static str)>,
     /// The legend of the shaded ranges, as pairs of (CSS class, label).
@@ -87,6 +94,7 @@ impl<'c> Chart<'c> {
             x_scale: Scale::Linear,
             y_scale: Scale::Linear,
             x_range: None,
+            has_steps: false,
             shaded: Vec::new(),
             shade_labels: Vec::new(),
         }
@@ -169,7 +177,7 @@ impl Axis {
                     .filter(|ticks| ticks.len() > 1)
                     .unwrap_or_else(|| within(&[1.0, 2.0, 3.0, 5.0, 7.0]))
             }
-            Scale::Percentile => [0.0, 50.0, 90.0, 99.0, 99.9, 99.99, 99.999]
+            Scale::Percentile => [50.0, 90.0, 99.0, 99.9, 99.99, 99.999]
                 .into_iter()
                 .filter(|value| *value <= self.to + 1e-9)
                 .map(|value| (value, format!("p{value}")))
@@ -221,6 +229,9 @@ fn thin(points: &[(f64, f64)]) -> Vec<(f64, f64)> {
     points.chunks(each).map(largest).collect()
 }
 
+/// An entry of the legend: a colour and its meaning.
+type Key<'k> = (&'static str, &'k str);
+
 /// A chart's axes, shaded ranges and legend around its `marks`.
 #[derive(Template)]
 #[template(path = "chart/frame.html")]
@@ -232,13 +243,12 @@ struct Frame<'f> {
     x_ticks: Vec<(f64, String)>,
     y_ticks: Vec<(f64, String)>,
     marks: Html,
-    /// The colour and the name of each line.
-    keys: Vec<(&'static str, &'f str)>,
+    keys: Vec<Key<'f>>,
     /// The CSS class and the label of each kind of shaded range that the chart shows.
     shade_keys: Vec<(&'static str, &'static str)>,
 }
 
-fn frame(chart: &Chart<'_>, x: &Axis, y: &Axis, marks: Html, lines: &[Line]) -> Html {
+fn frame(chart: &Chart<'_>, x: &Axis, y: &Axis, marks: Html, keys: Vec<Key<'_>>) -> Html {
     let shades = chart.shaded.iter().map(|&(from, to, class)| {
         // An outage overlaps its fault, so it is a strip along the top edge.
         let height = if class == "outage" { 6.0 } else { HEIGHT - BOTTOM - TOP };
@@ -256,7 +266,7 @@ fn frame(chart: &Chart<'_>, x: &Axis, y: &Axis, marks: Html, lines: &[Line]) -> 
         x_ticks: ticks(x, px),
         y_ticks: ticks(y, py),
         marks,
-        keys: COLOURS.into_iter().cycle().zip(lines.iter().map(|line| &*line.name)).collect(),
+        keys,
         shade_keys: chart.shade_labels.iter().copied().filter(is_shown).collect(),
     })
 }
@@ -276,6 +286,7 @@ pub(crate) fn lines(chart: &Chart<'_>, lines: &[Line]) -> Html {
     struct Drawn<'d> {
         line: &'d Line,
         colour: &'static str,
+        has_steps: bool,
         /// The position of each point, and its value in words.
         points: Vec<(f64, f64, String)>,
     }
@@ -287,9 +298,15 @@ pub(crate) fn lines(chart: &Chart<'_>, lines: &[Line]) -> Html {
         let point = |(at, value)| {
             (px(&x, at), py(&y, value), format!("{} at {}", precise(value), precise(at)))
         };
-        Html::of(Drawn { line, colour, points: finite.map(point).collect() })
+        Html::of(Drawn {
+            line,
+            colour,
+            has_steps: chart.has_steps,
+            points: finite.map(point).collect(),
+        })
     });
-    frame(chart, &x, &y, marks.collect(), lines) + data(chart, lines)
+    let keys = COLOURS.into_iter().cycle().zip(lines.iter().map(|line| &*line.name));
+    frame(chart, &x, &y, marks.collect(), keys.collect()) + data(chart, lines)
 }
 
 /// Renders the chart's data as a table, for screen readers and for exact values.
@@ -336,7 +353,7 @@ struct HeatCell {
     title: String,
 }
 
-/// Draws a heat map of latency over time. A cell's darkness grows with the logarithm of its count.
+/// Draws a heat map of latency over time. A cell's opacity grows with the logarithm of its count.
 pub(crate) fn heat(chart: &Chart<'_>, edges: &[f64], columns: &[(f64, Vec<u64>)]) -> Html {
     let used = |column: &(f64, Vec<u64>)| {
         let first = column.1.iter().position(|count| *count > 0)?;
@@ -379,7 +396,8 @@ pub(crate) fn heat(chart: &Chart<'_>, edges: &[f64], columns: &[(f64, Vec<u64>)]
             });
         }
     }
-    frame(chart, &x, &y, cells.into_iter().map(Html::of).collect(), &[])
+    let key = (HEAT_COLOUR, "a stronger colour is more records");
+    frame(chart, &x, &y, cells.into_iter().map(Html::of).collect(), vec![key])
 }
 
 #[cfg(test)]
@@ -405,6 +423,13 @@ mod tests {
             (short(1_500_000.0), short(0.05), short(-20_000.0)),
             ("1.5M".into(), "0.05".into(), "-20k".into())
         );
+    }
+
+    #[test]
+    fn step_holds_its_value_over_the_interval_before_its_point() {
+        let chart = Chart { has_steps: true, x_range: Some((0.0, 2.0)), ..Chart::new("", "", "") };
+        let svg = lines(&chart, &[Line::new("", vec![(1.0, 10.0), (2.0, 0.0)])]);
+        assert!(svg.contains(r#"d="M64 26.0H404.0V220.0H744.0""#), "{svg}");
     }
 
     #[test]
@@ -435,6 +460,8 @@ mod tests {
                 && svg.contains("&#60;x&#62;")
                 && !svg.contains("<x>")
         );
+        let single = lines(&chart, &[Line::new("", vec![(1.0, 1.0)])]);
+        assert!(single.contains(r#"r="4""#), "a line of one point is a dot: {single}");
         // An empty chart must still render.
         assert!(lines(&chart, &[Line::new("", vec![])]).contains("</svg>"));
         assert!(heat(&chart, &[1.0], &[]).is_empty());

@@ -7,8 +7,12 @@ use super::text::{anomaly_line, cluster_line, reread_and_transactions};
 use crate::histogram::PERCENTILES;
 use crate::numbers::{figure, or_dash, records, thousands};
 use crate::verdict::gate::Verdict;
+use crate::verdict::result::{GroupLag, LagPeak, PlaceLag};
 use crate::verdict::result::{LatencyFound, RunResult, Sample, StageFound};
 use askama::Template;
+
+/// The number of groups in a lag chart.
+const GROUPS_SHOWN: usize = 4;
 
 fn series(result: &RunResult, of: impl Fn(&Sample) -> Option<f64>) -> Vec<(f64, f64)> {
     result.series.iter().filter_map(|sample| Some((sample.at_s, of(sample)?))).collect()
@@ -21,13 +25,13 @@ fn timeline<'c>(result: &RunResult, title: &'c str, y: &'c str) -> Chart<'c> {
     let last = result.series.last().map_or(0.0, |sample| sample.at_s);
     // All timelines share one x range, so that they line up.
     chart.x_range = Some((first, last.max(result.measured_s)));
-    chart.shaded.push((first, 0.0, "warmup"));
+    chart.shaded.extend([(first, 0.0, "unmeasured"), (result.measured_s, last, "unmeasured")]);
     for fault in &result.faults {
         chart.shaded.push((fault.began_s, fault.ended_s, "fault"));
         chart.shaded.extend(fault.outage_s.map(|(from, to)| (from, to, "outage")));
     }
     chart.shade_labels =
-        vec![("warmup", "warm-up"), ("fault", "injected fault"), ("outage", "outage")];
+        vec![("unmeasured", "warm-up or drain"), ("fault", "injected fault"), ("outage", "outage")];
     chart
 }
 
@@ -44,6 +48,7 @@ struct RunPage<'r> {
     stages: Option<Html>,
     throughput: Html,
     lag: Option<Html>,
+    has_lag_peaks: bool,
     resources: Html,
     verification: Html,
     /// The longest consumer pause and the median, in ms.
@@ -69,6 +74,7 @@ pub(crate) fn of_run(result: &RunResult) -> Html {
         stages: stages(result),
         throughput: throughput(result),
         lag: (!result.lag.groups.is_empty()).then(|| lag(result)),
+        has_lag_peaks: has_lag_peaks(result),
         resources: resources(result),
         verification: verification(result),
         pauses: summary::pauses_ms(result),
@@ -137,7 +143,7 @@ fn main_figures(result: &RunResult) -> Html {
 
 fn watched_group(result: &RunResult) -> Option<(&str, Html)> {
     let group = result.watched_group.as_ref()?;
-    let mut chart = timeline(result, "Lag by committed offsets, summed over partitions", "records");
+    let mut chart = timeline(result, "Lag by committed offsets", "records");
     chart.x_range = Some((group.points.first()?.0.min(chart.x_range?.0), group.points.last()?.0));
     Some((&group.name, lines(&chart, &[Line::new(group.name.clone(), group.points.clone())])))
 }
@@ -164,8 +170,8 @@ fn latency(result: &RunResult) -> Html {
 
 fn latency_charts(result: &RunResult) -> Html {
     let heat_maps = [
-        ("End-to-end latency (darker: more records)", &result.heat.end_to_end),
-        ("Produce latency (darker: more records)", &result.heat.produce),
+        ("Records by end-to-end latency", &result.heat.end_to_end),
+        ("Records by produce latency", &result.heat.produce),
     ]
     .map(|(title, columns)| {
         heat(&timeline(result, title, "ms (log)"), &result.heat.edges_ms, columns)
@@ -219,7 +225,7 @@ pub(super) fn percentile_chart(result: &RunResult) -> Html {
 
 fn throughput(result: &RunResult) -> Html {
     lines(
-        &timeline(result, "Records per second", "records/s"),
+        &Chart { has_steps: true, ..timeline(result, "Records per second", "records/s") },
         &[
             Line::new("acknowledged", series(result, |s| Some(s.acked_per_s))),
             Line::new("consumed, all groups", series(result, |s| Some(s.consumed_per_s))),
@@ -250,39 +256,88 @@ fn stages(result: &RunResult) -> Option<Html> {
     (!rows.is_empty()).then(|| latency_table(&rows))
 }
 
-fn worst_partitions(result: &RunResult) -> Option<Html> {
-    let worst: Vec<Line> = result
-        .lag
-        .worst
-        .iter()
-        .map(|one| {
-            Line::new(
-                format!("{}-{}, group {}", one.topic, one.partition, one.group),
-                one.points.clone(),
-            )
-        })
-        .collect();
-    let chart = timeline(result, "Partitions with the highest lag", "records");
-    (result.partitions.len() > 1 && !worst.is_empty()).then(|| lines(&chart, &worst))
+/// Whether the timeline has the peaks of the lag. A stored result may have only samples.
+fn has_lag_peaks(result: &RunResult) -> bool {
+    result.series.iter().any(|sample| !sample.lag_peaks.is_empty())
+}
+
+fn lag_timeline<'c>(result: &RunResult, title: &'c str, y: &'c str) -> Chart<'c> {
+    Chart { has_steps: has_lag_peaks(result), ..timeline(result, title, y) }
+}
+
+/// The peak of each second. A second that the measurement covers in part ends with the measurement.
+fn peak_series(result: &RunResult, group: usize, of: fn(&LagPeak) -> f64) -> Vec<(f64, f64)> {
+    let mut points = series(result, |sample| sample.lag_peaks.get(group).map(of));
+    let measured = points.partition_point(|(at_s, _)| *at_s < result.measured_s);
+    if let Some((at_s, _)) = points.get_mut(measured) {
+        *at_s = result.measured_s;
+    }
+    points
+}
+
+fn worst_partitions(result: &RunResult) -> Html {
+    let has_peaks = has_lag_peaks(result);
+    let line = |one: &PlaceLag| {
+        let points = if has_peaks { &one.peaks } else { &one.points };
+        Line::new(format!("{}-{}, group {}", one.topic, one.partition, one.group), points.clone())
+    };
+    let worst: Vec<Line> = result.lag.worst.iter().map(line).collect();
+    if result.partitions.len() <= 1 || worst.is_empty() {
+        return Html::default();
+    }
+    let kind = if has_peaks { "peak" } else { "sampled" };
+    lines(
+        &lag_timeline(result, &format!("Partitions with the highest {kind} lag"), "records"),
+        &worst,
+    )
+}
+
+/// Charts the groups with the highest maximum `rank`, so that the chart reaches the headline figure.
+fn group_chart(
+    result: &RunResult,
+    (title, unit): (&str, &str),
+    rank: fn(&GroupLag) -> Option<f64>,
+    points: impl Fn(usize) -> Vec<(f64, f64)>,
+) -> Html {
+    let mut groups: Vec<&GroupLag> = result.lag.groups.iter().collect();
+    groups.sort_by(|a, b| rank(b).unwrap_or(0.0).total_cmp(&rank(a).unwrap_or(0.0)));
+    groups.truncate(GROUPS_SHOWN);
+    groups.sort_by_key(|lag| lag.group);
+    let line = |lag: &&GroupLag| Line::new(format!("group {}", lag.group), points(lag.group));
+    let drawn: Vec<Line> = groups.iter().map(line).filter(|line| !line.points.is_empty()).collect();
+    if drawn.is_empty() {
+        Html::default()
+    } else {
+        lines(&lag_timeline(result, title, unit), &drawn)
+    }
+}
+
+/// The committed lag has a chart of its own, because the records of one commit interval would
+/// flatten the lag on a shared axis.
+fn lag_charts(result: &RunResult) -> Html {
+    let by_records = |lag: &GroupLag| Some(lag.max_records? as f64);
+    let by_commits = |lag: &GroupLag| Some(lag.max_committed_records? as f64);
+    if !has_lag_peaks(result) {
+        let lag = |group| series(result, |s| Some(*s.lag_records.get(group)? as f64));
+        let committed =
+            |group| series(result, |s| Some((*s.lag_committed_records.get(group)?)? as f64));
+        return group_chart(result, ("Sampled lag", "records"), by_records, lag)
+            + worst_partitions(result)
+            + group_chart(result, ("Sampled committed lag", "records"), by_commits, committed);
+    }
+    let peaks = |of: fn(&LagPeak) -> f64| move |group| peak_series(result, group, of);
+    let [records, time, committed] = [
+        peaks(|peak| peak.records as f64),
+        peaks(|peak| peak.time_ms),
+        peaks(|peak| peak.committed_records as f64),
+    ];
+    group_chart(result, ("Peak lag of each second", "records"), by_records, records)
+        + group_chart(result, ("Peak lag time of each second", "ms"), |lag| lag.max_time_ms, time)
+        + worst_partitions(result)
+        + group_chart(result, ("Peak committed lag", "records"), by_commits, committed)
 }
 
 fn lag(result: &RunResult) -> Html {
-    let (mut drawn, mut committed) = (Vec::new(), Vec::new());
-    for group in 0..result.lag.groups.len().min(4) {
-        let of = |s: &Sample| s.lag_records.get(group).map(|lag| *lag as f64);
-        drawn.push(Line::new(format!("group {group}"), series(result, of)));
-        let of = |s: &Sample| {
-            s.lag_committed_records.get(group).copied().flatten().map(|lag| lag as f64)
-        };
-        committed.push(Line::new(format!("group {group}"), series(result, of)).dashed());
-    }
-    let mut charts =
-        vec![lines(&timeline(result, "Lag in records, summed over partitions", "records"), &drawn)];
-    charts.extend(worst_partitions(result));
-    // The records of one commit interval would flatten the lag on a shared axis.
-    if committed.iter().any(|line| !line.points.is_empty()) {
-        charts.push(lines(&timeline(result, "Committed lag", "records"), &committed));
-    }
     let rows: Vec<Vec<String>> = result
         .lag
         .groups
@@ -302,7 +357,7 @@ fn lag(result: &RunResult) -> Html {
             ]
         })
         .collect();
-    Html::from_iter(charts)
+    lag_charts(result)
         + table(
             &[
                 "group",
@@ -311,7 +366,7 @@ fn lag(result: &RunResult) -> Html {
                 "max per partition",
                 "max ms",
                 "max committed lag",
-                "records/s [95 %]",
+                "growth in records/s [95 %]",
                 "trend",
             ],
             &rows,
@@ -324,7 +379,8 @@ fn resources(result: &RunResult) -> Html {
     if result.resources.broker.is_some() {
         drawn.insert(0, Line::new("broker", series(result, |s| s.broker_cores)));
         let mb = series(result, |s| s.broker_resident_bytes.map(|bytes| bytes as f64 / 1e6));
-        memory = lines(&timeline(result, "Broker memory", "MB"), &[Line::new("resident", mb)]);
+        memory =
+            lines(&timeline(result, "Sampled broker memory", "MB"), &[Line::new("resident", mb)]);
     }
     let charts = lines(&timeline(result, "Cores in use", "cores"), &drawn) + memory;
     let row = |name: &str, used: &crate::verdict::result::ProcessUsed| {
@@ -422,7 +478,7 @@ fn partitions(result: &RunResult) -> Html {
             ]
         })
         .collect();
-    table(&["topic", "partition", "leader", "acknowledged, including warm-up", "max lag"], &rows)
+    table(&["topic", "partition", "leader", "acknowledged", "max lag"], &rows)
 }
 
 fn environment(result: &RunResult) -> Html {
@@ -459,8 +515,28 @@ mod tests {
         };
         let page = of_run(&RunResult { series: vec![sample], ..RunResult::example() });
         let chart = |title: &str| page.split("<svg").find(|svg| svg.contains(title)).unwrap();
-        assert!(chart(">Lag in records").contains(">150</text>"));
-        assert!(chart(">Committed lag<").contains(">500k</text>"));
+        assert!(chart(">Sampled lag<").contains(">150</text>"));
+        assert!(chart(">Sampled committed lag<").contains(">500k</text>"));
         assert!(page.contains("id=\"histogram\""), "experiments link to this anchor");
+        assert!(!page.contains("Peak") && page.contains("can miss the maximum"), "{page}");
+    }
+
+    #[test]
+    fn lag_charts_reach_the_headline_in_any_group_and_within_the_measurement() {
+        let mut result = RunResult { measured_s: 0.5, ..RunResult::example() };
+        let mut lag_peaks = vec![LagPeak { records: 1, committed_records: 1, time_ms: 1.0 }; 7];
+        (lag_peaks[5].time_ms, lag_peaks[6].records) = (77.5, 409);
+        let summary = |(group, peak): (usize, &LagPeak)| GroupLag {
+            group,
+            max_records: Some(peak.records),
+            max_time_ms: Some(peak.time_ms),
+            ..GroupLag::default()
+        };
+        result.lag.groups = lag_peaks.iter().enumerate().map(summary).collect();
+        result.series = vec![Sample { at_s: 1.0, lag_peaks, ..Sample::default() }];
+        let page = of_run(&result);
+        for text in ["<b>409</b>", ">group 6: 409 at 0.500<", ">group 5: 77.5 at 0.500<"] {
+            assert!(page.contains(text), "{text}: {page}");
+        }
     }
 }
