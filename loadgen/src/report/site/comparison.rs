@@ -160,6 +160,10 @@ struct Figures<'f> {
 }
 
 impl Comparison {
+    pub(super) fn summary_rows(&self) -> usize {
+        self.summary.len()
+    }
+
     pub(super) fn summary(&self) -> Option<Html> {
         #[derive(Template)]
         #[template(ext = "html", source = r#"<div class="summary">{{ table }}</div>"#)]
@@ -213,6 +217,21 @@ impl Comparison {
             facts.iter().filter_map(|(name, value)| Some(format!("{name}: {}. ", value.as_ref()?)));
         Html::of(Origin { text: given.collect() })
     }
+}
+
+/// One sentence for each pair of systems, which counts the figures of all their comparisons.
+pub(super) fn tallies(comparisons: &[&Comparison]) -> Vec<String> {
+    let sentence = |sides: &[String; 2]| {
+        let own = || comparisons.iter().filter(|one| one.sides == *sides);
+        let rows: Vec<&Row> = own().flat_map(|one| &one.rows).collect();
+        let failed = match own().map(|one| one.failures.len()).sum() {
+            0usize => String::new(),
+            count => format!(" {} failed.", counted(count as f64, "load")),
+        };
+        let ([first, second], figures) = (sides, counted(rows.len() as f64, "figure"));
+        format!("{first} against {second}, {figures}: {}.{failed}", tally(&rows))
+    };
+    distinct(comparisons.iter().map(|one| &one.sides)).into_iter().map(sentence).collect()
 }
 
 /// Says in how many rows the first system is better, worse, not clearly different or not

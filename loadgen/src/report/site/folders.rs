@@ -1,7 +1,7 @@
 //! Finds the results below a directory, and sorts them by kind.
 
 use super::comparison::Comparison;
-use super::readme;
+use super::{image, readme};
 use crate::report::html::Html;
 use crate::verdict::result::RunResult;
 use askama::Template;
@@ -26,7 +26,8 @@ pub(super) struct Folder {
     /// The conclusion of a sweep.
     pub(super) conclusion: Option<String>,
     has_report: bool,
-    has_chart: bool,
+    /// The text of chart.svg.
+    chart: Option<String>,
 }
 
 pub(super) struct Run {
@@ -64,18 +65,10 @@ impl Folder {
         }
     }
 
-    /// The folder's chart.svg, if it has one, as an image, in which a browser runs no script.
+    /// The folder's chart.svg, if it has one.
     pub(super) fn chart(&self, title: &str) -> Html {
-        #[derive(Template)]
-        #[template(
-            ext = "html",
-            source = r#"<div class="scroll"><img src="{{ url }}/chart.svg" alt="{{ title }}"></div>"#
-        )]
-        struct Image<'i> {
-            url: String,
-            title: &'i str,
-        }
-        if self.has_chart { Html::of(Image { url: self.url(), title }) } else { Html::default() }
+        let url = format!("{}/chart.svg", self.url());
+        self.chart.as_deref().map(|svg| image::html(&url, svg, title)).unwrap_or_default()
     }
 
     /// The first paragraph of the README.
@@ -121,14 +114,15 @@ impl Inventory {
 
     fn visit(&mut self, dir: &Path, name: &str, depth: usize) {
         let has = |file: &str| dir.join(file).is_file();
-        let readme = std::fs::read(dir.join("README.md")).ok().filter(|_| depth > 0);
-        let readme = readme.map(|bytes| text_file::decode_lossy(&bytes).into_owned());
+        let text = |file: &str| {
+            Some(text_file::decode_lossy(&std::fs::read(dir.join(file)).ok()?).into_owned())
+        };
         let folder = Folder {
             name: name.to_owned(),
-            readme,
+            readme: text("README.md").filter(|_| depth > 0),
             conclusion: conclusion(&dir.join(SWEEP_FILE)),
             has_report: has("report.html"),
-            has_chart: has("chart.svg"),
+            chart: text("chart.svg"),
         };
         if has("comparison.json") {
             let comparison = self.keep(read_json(&dir.join("comparison.json"), "weir-comparison"));

@@ -4,6 +4,8 @@
 
 mod comparison;
 mod folders;
+mod image;
+mod overview;
 mod plans;
 mod readme;
 mod runs;
@@ -28,9 +30,10 @@ const HEADLINE: &str = "default";
 /// The title of the page, by which loadgen recognizes an index that it wrote.
 const TITLE: &str = "Benchmark results";
 
-const STYLE: &str = "a{color:light-dark(#0067a3,#56b4e9)}nav a{margin-right:1em;display:inline-block}\
-img{max-width:max(100%,600px)}.summary{font-size:.87em}.summary :is(th,td){text-align:left}\
-.summary td:is(:nth-child(3),:nth-child(4)){white-space:nowrap}h3{margin:1.4em 0 .3em}h4{margin:1.2em 0 .3em}\
+const STYLE: &str = "nav a{margin-right:1em;display:inline-block}\
+img{max-width:100%}.views{display:flex;flex-wrap:wrap;align-items:start;background:#fff;border-radius:6px;margin:.5em 0}\
+details .wide{font-size:.82em}details .wide th{overflow-wrap:anywhere}.summary{font-size:.87em}.summary :is(th,td){text-align:left}\
+h3{margin:1.4em 0 .3em}h4{margin:1.2em 0 .3em}\
 .grid2{display:grid;grid-template-columns:repeat(auto-fill,minmax(min(100%,330px),1fr));gap:.7em;margin:.6em 0}\
 .grid2>div{background:var(--tint);border-radius:6px;padding:.6em .8em;min-width:0}.grid2 p{margin:.2em 0}\
 .grid2 small{color:var(--soft)}.grid2 .warning{color:light-dark(#a84300,#f0a060)}\
@@ -40,8 +43,9 @@ img{max-width:max(100%,600px)}.summary{font-size:.87em}.summary :is(th,td){text-
 .track u{position:absolute;top:20%;height:60%;box-sizing:border-box;border:solid var(--ink);border-width:0 1px;\
 background:linear-gradient(var(--ink),var(--ink)) center/100% 1px no-repeat}\
 .folder{border-bottom:1px solid var(--rule);padding:.3em 0}.folder p{margin:.2em 0}.folder h3{margin:.4em 0 .1em}\
-.runs td:first-child{overflow-wrap:anywhere;min-width:9em}.runs small{display:block;color:var(--soft)}\
-@media (max-width:520px){.runs{font-size:.85em}.runs :is(th,td):is(:nth-child(4),:nth-child(6)){display:none}}";
+.runs td:first-child{overflow-wrap:anywhere;min-width:9em}.runs small{display:block;font-weight:400;color:var(--soft)}\
+@media (max-width:520px){.summary td:nth-child(2){width:100%}.summary .scroll .wide td:nth-child(-n+2) .label{display:none}}\
+@media (min-width:800px){.summary td:is(:nth-child(3),:nth-child(4)){white-space:nowrap}}";
 
 /// Options of `loadgen site`.
 #[derive(clap::Args, Debug)]
@@ -79,6 +83,7 @@ fn page(inventory: &Inventory) -> Html {
     #[derive(Template)]
     #[template(path = "site/index.html")]
     struct Index {
+        overview: Html,
         /// The title, the anchor and the content of each section.
         sections: Vec<(&'static str, String, Html)>,
     }
@@ -88,18 +93,20 @@ fn page(inventory: &Inventory) -> Html {
     let others: Vec<&Run> =
         runs.iter().filter(|run| named.is_none_or(|named| !std::ptr::eq(*run, named))).collect();
     let unreadable = inventory.unreadable.iter().map(|why| html::verdict(Gate::Failure, why));
-    let summary: Html = inventory.comparisons.iter().filter_map(|(_, one)| one.summary()).collect();
+    let mut summarized: Vec<_> = inventory.comparisons.iter().map(|(_, one)| one).collect();
+    summarized.sort_by_key(|one| std::cmp::Reverse(one.summary_rows()));
+    let summary: Html = summarized.into_iter().filter_map(Comparison::summary).collect();
     let comparisons =
         inventory.comparisons.iter().map(|one| comparison_section(one, !summary.is_empty()));
     let comparisons: Html = comparisons.collect();
+    let headline_title = if named.is_some() { "Headline run" } else { "Latest run" };
+    let overview =
+        html::list(&overview::lines(inventory, headline.map(|run| (headline_title, run))));
     let sections = [
+        ("Comparisons", summary + comparisons),
+        (headline_title, headline.map(headline_run).unwrap_or_default()),
         ("Sweeps", inventory.sweeps.iter().map(other_result).collect()),
         ("Capacity plans", plans::section(&inventory.plans)),
-        ("Comparisons", summary + comparisons),
-        (
-            if named.is_some() { "Headline run" } else { "Latest run" },
-            headline.map(headline_run).unwrap_or_default(),
-        ),
         ("Other results", inventory.others.iter().map(other_result).collect()),
         ("Single runs", runs::section(&others)),
         ("Trends", trends::section(runs)),
@@ -108,7 +115,7 @@ fn page(inventory: &Inventory) -> Html {
     let filled = sections.into_iter().filter(|(_, content)| !content.is_empty());
     let sections =
         filled.map(|(title, content)| (title, title.to_lowercase().replace(' ', "-"), content));
-    html::page(TITLE, STYLE, Index { sections: sections.collect() })
+    html::page(TITLE, STYLE, Index { overview, sections: sections.collect() })
 }
 
 fn headline_run(run: &Run) -> Html {
@@ -191,7 +198,8 @@ mod tests {
     }
 
     #[test]
-    fn index_starts_with_the_sweeps_and_the_plans_lists_every_folder_and_links_only_to_reports() {
+    fn index_starts_with_a_summary_and_the_comparisons_lists_every_folder_and_links_only_to_reports()
+     {
         let comparison = r#"{"format":"weir-comparison","title":"A<b>","sides":["W","K"],"rows":[],
             "failures":["<TLS> failed"],"summary":[["Figure"],["<i>CPU"]]}"#;
         let page = page_of(&[
@@ -217,17 +225,20 @@ mod tests {
             ),
         ]);
         let order = [
+            "W against K, 0 figures: better in 0, worse in 0. 1 load failed.",
+            "at an end-to-end p99 of 2 ms",
+            "2 sweeps, 1 capacity plan, 2 other runs, 1 other result and 1 unreadable file.",
+            "&#60;i&#62;CPU",
+            "&#60;TLS&#62; failed",
+            "A&#60;b&#62;",
+            "kafka/chart.svg",
+            "id=\"headline-run",
             "<h3>&#60;Lag&#62; <small>(sweep)",
             "Lag &#60;grows&#62;.",
             "sweep/chart.svg",
             "&#60;A&#62;. B.",
             "7 brokers",
             "at &#60;5%",
-            "&#60;i&#62;CPU",
-            "&#60;TLS&#62; failed",
-            "A&#60;b&#62;",
-            "kafka/chart.svg",
-            "id=\"headline-run",
             "uses &#60;1 %",
             "bare",
             "broken",

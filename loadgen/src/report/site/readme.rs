@@ -2,8 +2,8 @@
 //!
 //! No attribute comes from the Markdown: HTML stays text, and a link or an image keeps only its label.
 
-use crate::report::html::Html;
-use pulldown_cmark::{Event, Options, Parser, Tag};
+use crate::report::html::{Html, NARROW_COLUMNS_MAX};
+use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
 /// Renders the first paragraph of a README as HTML.
 pub(super) fn summary(markdown: &str) -> Html {
@@ -24,17 +24,53 @@ pub(super) fn inline(text: &str) -> Html {
     Html::joined(html["<p>.".len()..html.len() - "</p>".len()].trim_start().to_owned())
 }
 
+/// Repeats the headings of a wide table in its cells, where a phone shows them.
+#[derive(Default)]
+struct Labels {
+    columns: usize,
+    /// The HTML of each heading.
+    headings: Vec<String>,
+    /// The number of the table's cells that have ended, and the start of the open cell's content.
+    cells: usize,
+    content_at: usize,
+}
+
+impl Labels {
+    fn after_start(&mut self, tag: &Tag<'_>, html: &mut String) {
+        match tag {
+            Tag::Table(columns) => *self = Self { columns: columns.len(), ..Self::default() },
+            Tag::TableCell if self.cells < self.columns => self.content_at = html.len(),
+            Tag::TableCell if self.columns > NARROW_COLUMNS_MAX => {
+                let heading = &self.headings[self.cells % self.columns];
+                html.extend(["<span class=\"label\">", heading, "</span>"]);
+            }
+            _ => {}
+        }
+    }
+
+    fn before_end(&mut self, tag: TagEnd, html: &str) {
+        if tag == TagEnd::TableCell {
+            let is_heading = self.cells < self.columns;
+            self.headings.extend(is_heading.then(|| html[self.content_at..].to_owned()));
+            self.cells += 1;
+        }
+    }
+}
+
 /// The HTML of each block, without the title, which the index shows as a heading.
 fn blocks(markdown: &str) -> Vec<String> {
     let (mut blocks, mut html, mut closers) = (Vec::new(), String::new(), Vec::new());
+    let mut labels = Labels::default();
     for (event, range) in Parser::new_ext(markdown, Options::ENABLE_TABLES).into_offset_iter() {
         match event {
             Event::Start(tag) => {
                 let (opener, closer) = element(&tag, &markdown[range], closers.last().copied());
                 html += &opener;
                 closers.push(closer);
+                labels.after_start(&tag, &mut html);
             }
-            Event::End(_) => {
+            Event::End(tag) => {
+                labels.before_end(tag, &html);
                 html.truncate(html.strip_suffix('\n').unwrap_or(&html).len());
                 html.extend(closers.pop());
             }
@@ -73,6 +109,9 @@ fn element(tag: &Tag<'_>, source: &str, parent: Option<&str>) -> (String, &'stat
         Tag::List(Some(first)) => return (format!("<ol start=\"{first}\">"), "</ol>"),
         Tag::List(None) => ("<ul>", "</ul>"),
         Tag::Item => ("<li>", "</li>"),
+        Tag::Table(columns) if columns.len() > NARROW_COLUMNS_MAX => {
+            ("<div class=\"scroll\"><table class=\"wide\">", "</tbody></table></div>")
+        }
         Tag::Table(_) => ("<div class=\"scroll\"><table>", "</tbody></table></div>"),
         Tag::TableHead => ("<thead><tr>", HEAD_CLOSER),
         Tag::TableRow => ("<tr>", "</tr>"),
@@ -104,6 +143,15 @@ mod tests {
         assert_eq!(blocks[1], "<pre># &#60;x&#62;\n</pre>");
         assert_eq!(blocks[2], "<ul><li>item   more</li><li>next</li></ul>");
         assert!(blocks[3].contains("<tbody><tr><td>1 | 2</td><td>&#60;s&#62;</td></tr></tbody>"));
+    }
+
+    #[test]
+    fn each_cell_of_a_wide_table_repeats_its_heading() {
+        let table = whole("|a|b|c|d|<e>|\n|-|-|-|-|-|\n|1|2|\n|1|2|3|4|5|6|");
+        assert!(
+            table.contains(r#"<td><span class="label">&#60;e&#62;</span>5</td></tr>"#),
+            "{table}"
+        );
     }
 
     #[test]

@@ -12,6 +12,9 @@ use std::collections::BTreeSet;
 
 /// A table of runs with more rows than this gets a filter box.
 const UNFILTERED_ROWS_MAX: usize = 10;
+/// The columns after the name of a run.
+const COLUMNS: [&str; 5] =
+    ["result", "records/s", "produce p99 ms", "end-to-end p99 ms", "broker CPU s/million"];
 
 pub(super) fn section(runs: &[&Run]) -> Html {
     #[derive(Template)]
