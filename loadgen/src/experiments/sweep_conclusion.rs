@@ -51,6 +51,9 @@ pub(super) fn of(combinations: &[Combination], points: &[Point]) -> Conclusion {
         point.failure().is_none_or(|why| is_saturated(why) && (passed.is_empty() || !has_rate))
     });
     let mut details = caveats(combinations, points);
+    if (2..points.len()).contains(&passed.len()) {
+        details.insert(0, format!("These {did}: {}.", named(&passed, combinations, points)));
+    }
     details.extend(ranking(Measure::Acknowledged, &rated));
     let tail = main_latency(points);
     let kind =
@@ -69,6 +72,27 @@ pub(super) fn of(combinations: &[Combination], points: &[Point]) -> Conclusion {
     }
     details.extend((!limits.is_empty()).then(|| limits.join(" ")));
     Conclusion { headline, details }
+}
+
+/// Names every one of the `chosen` points. If they are all the combinations of some values, these
+/// values stand for them.
+fn named(chosen: &[&Point], combinations: &[Combination], points: &[Point]) -> String {
+    let is_chosen = |point: &Point| chosen.iter().any(|one| std::ptr::eq(*one, point));
+    let own = combinations.iter().zip(points).filter(|(_, point)| is_chosen(point));
+    let values = distinct(own.flat_map(|(combination, _)| combination));
+    let covered = combinations.iter().filter(|one| one.iter().all(|value| values.contains(&value)));
+    if chosen.len() <= 2 || covered.count() > chosen.len() {
+        return chosen.iter().map(|point| &*point.name).collect::<Vec<_>>().join("; ");
+    }
+    let condition = |option: &String| {
+        let is_own = |value: &&(String, String)| value.0 == *option;
+        let kept: Vec<&str> = values.iter().copied().filter(is_own).map(|one| &*one.1).collect();
+        let all = distinct(combinations.iter().flatten().filter(is_own));
+        (kept.len() < all.len()).then(|| format!("{option}={}", kept.join(" or ")))
+    };
+    let options = distinct(values.iter().map(|(option, _)| option));
+    let conditions: Vec<String> = options.into_iter().filter_map(condition).collect();
+    format!("every combination with {}", conditions.join(", and "))
 }
 
 /// One line for each caveat, with the combinations that have it.
@@ -216,6 +240,30 @@ mod tests {
         ] {
             let is_right = text.contains("(b) kept up") && text.contains("latency was 20 ms");
             assert!(is_right && text.contains(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn sweep_names_every_combination_that_kept_up() {
+        let first_detail = |keeps_up: fn(u32, u32) -> bool| {
+            let (mut combinations, mut points) = (Vec::new(), Vec::new());
+            for (x, y) in (1..=3).flat_map(|x| (1..=3).map(move |y| (x, y))) {
+                combinations.push(vec![("x".into(), x.to_string()), ("y".into(), y.to_string())]);
+                let lags: fn(&mut RunResult) = |run| run.lag.groups[0].trend = "growing".into();
+                points.push(point(
+                    &format!("{x}{y}"),
+                    &[1.0],
+                    if keeps_up(x, y) { |_| {} } else { lags },
+                ));
+            }
+            of(&combinations, &points).details.remove(0)
+        };
+        for (found, expected) in [
+            (first_detail(|x, y| x > 1 && y > 1), "every combination with x=2 or 3, and y=2 or 3"),
+            (first_detail(|_, y| y == 3), "every combination with y=3"),
+            (first_detail(|x, y| x >= y), "11; 21; 22; 31; 32; 33"),
+        ] {
+            assert_eq!(found, format!("These kept up with the load: {expected}."));
         }
     }
 
