@@ -86,25 +86,25 @@ fn fit(reasons: &[String], rows: usize) -> Vec<String> {
     lines
 }
 
-fn throughput(result: &RunResult) -> [String; 2] {
+fn throughput(result: &RunResult) -> Vec<String> {
     let through = &result.throughput;
     let (verb, per_s) = summary::produced_per_s(result);
+    let met = result.schedule_met().map(|met| format!("schedule met {:.2} %", met * 100.0));
+    let consumed = format!("{} records/s consumed", thousands(through.consumed_per_s));
     let consumed = match result.lag.groups.len() {
-        0 => String::new(),
-        1 => format!("; {} records/s consumed", thousands(through.consumed_per_s)),
-        groups => {
-            format!("; {} records/s consumed by {groups} groups", thousands(through.consumed_per_s))
-        }
+        0 => None,
+        1 => Some(consumed),
+        groups => Some(format!("{consumed} by {groups} groups")),
     };
     let failed = match result.failed_records {
         0 => String::new(),
         count => format!("; {} failed", counted(count as f64, "send")),
     };
     let mb_per_s = per_s * through.record_bytes / 1e6;
-    [
-        format!("throughput: {} records/s {verb}, {mb_per_s:.2} MB/s{failed}", thousands(per_s)),
-        format!("  schedule met {:.2} %{consumed}", through.schedule_met * 100.0),
-    ]
+    let first =
+        format!("throughput: {} records/s {verb}, {mb_per_s:.2} MB/s{failed}", thousands(per_s));
+    let second = met.into_iter().chain(consumed).reduce(|a, b| format!("{a}; {b}"));
+    [first].into_iter().chain(second.map(|line| format!("  {line}"))).collect()
 }
 
 fn latencies(result: &RunResult) -> Vec<String> {
@@ -152,4 +152,23 @@ fn verified(result: &RunResult) -> String {
         found.damaged,
         summary::verification_caveat(result, "incomplete: some records were not read")
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::experiment::measures::Measure;
+    use crate::report::{markdown, text};
+
+    #[test]
+    fn only_a_run_with_a_rate_reports_how_much_of_its_schedule_it_met() {
+        for open_loop in [true, false] {
+            let mut result = RunResult { open_loop, ..RunResult::example() };
+            result.throughput.schedule_met = 0.9937;
+            for report in [text::text(&result), markdown::of_run(&result)] {
+                assert_eq!(report.contains("99.37"), open_loop, "{report}");
+            }
+            assert_eq!(Measure::ScheduleMet.of(&result).is_some(), open_loop);
+        }
+    }
 }

@@ -52,14 +52,15 @@ fn rows(result: &RunResult) -> Vec<Vec<String>> {
     let ms = |found: &crate::verdict::result::LatencyFound, at: usize| {
         found.show(found.percentiles()[at])
     };
+    let met = result.schedule_met().map(|met| format!(", {:.2} % of the target", met * 100.0));
     vec![
         vec![
             "acknowledged".to_owned(),
             format!(
-                "{} records/s ({:.1} MB/s), {:.2} % of the target",
+                "{} records/s ({:.1} MB/s){}",
                 thousands(result.throughput.acknowledged_per_s),
                 result.mb_per_s(),
-                result.throughput.schedule_met * 100.0
+                met.unwrap_or_default()
             ),
         ],
         vec![

@@ -917,6 +917,11 @@ impl RunResult {
         self.throughput.acknowledged_per_s * self.throughput.record_bytes / 1e6
     }
 
+    /// The fraction of the scheduled rate that was acknowledged, if the run had a schedule.
+    pub(crate) fn schedule_met(&self) -> Option<f64> {
+        self.open_loop.then_some(self.throughput.schedule_met)
+    }
+
     /// The records per second that a group processed on average, if the run had consumers.
     pub(crate) fn consumed_per_group_s(&self) -> Option<f64> {
         let groups = self.lag.groups.len();

@@ -128,7 +128,7 @@ impl Measure {
             Self::Acknowledged => exact(run.throughput.acknowledged_per_s).at_least(by_producers),
             Self::Consumed => exact(run.consumed_per_group_s()?).at_least(by_either),
             Self::Megabytes => exact(run.mb_per_s()).at_least(by_producers),
-            Self::ScheduleMet => exact(run.throughput.schedule_met),
+            Self::ScheduleMet => exact(run.schedule_met()?),
             Self::Produce(name) => percentile(&latency.produce, name, &delays[..1], by_producers)?,
             Self::EndToEnd(name) => percentile(&latency.end_to_end, name, &delays, by_either)?,
             Self::MaxLag => exact(run.max_lag()? as f64).at_most(by_consumers, f64::MAX),
