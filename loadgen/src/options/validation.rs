@@ -80,6 +80,11 @@ impl Args {
             if self.consumer_count() == 0 && assertion.needs_consumers() {
                 return Err(format!("--assert {assertion} needs consumers, but --consumers is 0"));
             }
+            if assertion.needs_rate() && self.plan().is_none() {
+                return Err(format!(
+                    "--assert {assertion} needs a schedule, but --rate is max; assert throughput"
+                ));
+            }
             if self.acks == Acks::None && assertion.needs_acks() {
                 return Err(format!(
                     "--assert {assertion} needs acknowledgements, but --acks is 0"

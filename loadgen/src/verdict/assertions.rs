@@ -142,6 +142,10 @@ impl Assertion {
             .any(|start| self.metric.starts_with(start))
     }
 
+    pub(crate) fn needs_rate(&self) -> bool {
+        self.metric == "rate"
+    }
+
     pub(crate) fn needs_watched_group(&self) -> bool {
         self.metric.starts_with("group.")
     }
@@ -182,7 +186,7 @@ impl Assertion {
         let known = |count: u64| verified.complete.then_some(count as f64);
         let watched = result.watched_group.as_ref();
         match self.metric.as_str() {
-            "rate" => Some(result.throughput.schedule_met * 100.0),
+            "rate" => Some(result.schedule_met()? * 100.0),
             "throughput" => Some(result.throughput.acknowledged_per_s),
             "consumed" => Some(result.throughput.consumed_per_s),
             "lag.max" => over_groups(|group| group.max_records.map(|lag| lag as f64)),

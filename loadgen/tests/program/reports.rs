@@ -24,6 +24,13 @@ fn result_of_each_format_opens_with_its_figures() {
 }
 
 #[test]
+fn objective_on_the_schedule_is_refused_at_an_unlimited_rate() {
+    let output = loadgen(&words("--rate max --assert rate>=99% --dry-run"), &temporary());
+    let reported = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && reported.contains("needs a schedule"), "{reported}");
+}
+
+#[test]
 #[ignore = "uses real time: cargo xtask check"]
 fn every_report_names_weir_behind_a_bootstrap_server_and_a_small_backlog_is_invalid() {
     let _machine = MACHINE.read();
