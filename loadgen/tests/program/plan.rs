@@ -389,6 +389,10 @@ fn runs_validate_and_refine_only_their_own_shape_and_only_within_the_objective()
         (plan.code, plan.json["validated"] == true, plan.number("/measured/anchor") != 1.0)
     };
     json["validation"]["weir"]["factors"]["cpu"] = 1.1.into();
+    // The stored runs had 31% of the planned load.
+    assert_eq!(verdict(&json, ""), (0, false, true));
+    json["validation"]["weir"]["load"] = json["validation"]["weir"]["planned"].clone();
+    json["validation"]["weir"]["fraction"] = 1.into();
     assert_eq!(verdict(&json, ""), (0, true, true));
     assert_eq!(verdict(&json, "--consumers 1000"), (0, false, true));
     assert_eq!(verdict(&json, "--acks 1"), (0, false, false));
@@ -398,13 +402,32 @@ fn runs_validate_and_refine_only_their_own_shape_and_only_within_the_objective()
     assert_eq!(verdict(&unreplicated, ""), (0, false, true));
     json["validation"]["weir"]["follower_fetching"] = true.into();
     assert_eq!(verdict(&json, "--follower-fetching=false"), (0, false, true));
-    json["validation"]["weir"]["missed"] = ["a run"].into();
-    assert!(Plan::of_json(&json, "").json["confidence"].to_string().contains("1 other run missed"));
     let mut slow = json.clone();
     slow["validation"]["weir"]["p99_ms"][1] = 1306.into();
     assert_eq!(verdict(&slow, ""), (4, false, false));
     json["validation"]["weir"]["disagreeing"] = ["network"].into();
     assert_eq!(verdict(&json, ""), (4, false, true));
+}
+
+#[test]
+fn stored_claim_of_a_validation_below_the_load_or_after_a_miss_is_not_passed_on() {
+    let text = std::fs::read_to_string(format!("{FIXTURES}/plan-51cfc8cf.json")).unwrap();
+    let stored: Value = text.parse().unwrap();
+    assert_eq!(Plan::of_json(&stored, "").json["proof"], "validated");
+    let [mut lower, mut missed] = [stored.clone(), stored];
+    lower["validation"]["weir"]["fraction"] = 0.25.into();
+    lower["asked"].as_array_mut().unwrap().push("--batch-sizing=compressed".into());
+    missed["validation"]["weir"]["missed"] = ["p99 77.7 ms"].into();
+    for (stored, proof, text) in [(lower, "calibrated", "25% of"), (missed, "unproven", "77.7 ms")]
+    {
+        let plan = Plan::of_json(&Plan::of_json(&stored, "").json, "");
+        assert!(plan.code == 0 && plan.json["validated"] == false, "{}", plan.stdout);
+        assert_eq!(plan.json["proof"], proof);
+        let terminal = plan.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+        for output in [terminal, plan.markdown, plan.html, plan.json["confidence"].to_string()] {
+            assert!(output.contains("NOT VALIDATED") && output.contains(text), "{output}");
+        }
+    }
 }
 
 #[test]
@@ -421,6 +444,8 @@ fn validation_runs_a_stated_fraction_three_times_and_counts_store_requests() {
         .map(|run| plan.number(&format!("/validation/weir/comparisons/4/measured/{run}")))
         .sum();
     assert!(puts > 0.0, "{found}");
+    // The shared counters of a busy machine may also contradict the prediction.
+    assert!([4, 7].contains(&plan.code) && plan.json["validated"] == false, "{}", plan.stdout);
 }
 
 #[test]
@@ -759,7 +784,7 @@ fn file_that_is_no_plan_of_a_known_format_is_refused() {
     let format = "weir-loadgen-plan";
     for (file, cause) in [
         (serde_json::json!([]), "not a plan.json"),
-        (serde_json::json!({"format": format, "format_version": 3}), "newer loadgen"),
+        (serde_json::json!({"format": format, "format_version": 4}), "newer loadgen"),
         (serde_json::json!({"format": format, "format_version": 1, "measured": 1}), "incomplete"),
     ] {
         let refused = Plan::of_json(&file, "");

@@ -1,10 +1,11 @@
-//! What measurements say about a plan: whether it is validated, and how they refine its costs.
+//! The measurements of a plan, and how they refine its costs.
 
 use super::args::PlanArgs;
 use super::catalog::Catalog;
 use super::conditions::{Conditions, FAST_WRITE_S, Software};
 use super::design::{Design, Fixed, Question};
 use super::measured::{Measured, best_step};
+use super::misses::{Miss, RUNS};
 use super::offers::Offers;
 use super::resource::Resource;
 use super::traffic::Load;
@@ -15,9 +16,10 @@ use crate::options::stored_plan;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The runs of a validation, and the largest relative error of its bytes and requests.
-pub(super) const RUNS: usize = 3;
+/// The largest relative error of the bytes and requests of a validation.
 const ERROR_MAX: f64 = 0.10;
+/// A run has whole consumer groups. A read fan-out needs another one if it exceeds them by this much.
+pub(super) const FANOUT_SLACK: f64 = 0.05;
 /// The version of the usage model, to which the factors of a stored plan are relative.
 pub(super) const MODEL_VERSION: u32 = 2;
 
@@ -63,10 +65,12 @@ pub(super) struct Validation {
     /// The load that ran, which is `fraction` of each broker's share.
     pub(super) load: Load,
     pub(super) fraction: f64,
+    /// What kept `fraction` below 1, as a clause. A stored plan may lack it.
+    pub(super) limited_by: Option<String>,
     /// The end-to-end p99 of each run that counts.
     pub(super) p99_ms: Vec<f64>,
-    /// The runs that missed the objective or the rate, and that count for nothing.
-    pub(super) missed: Vec<String>,
+    /// The runs of all rounds that missed the objective or the rate.
+    pub(super) missed: Vec<Miss>,
     pub(super) comparisons: Vec<Comparison>,
     /// The resources whose measurement contradicts the prediction.
     pub(super) disagreeing: Vec<String>,
@@ -80,10 +84,6 @@ pub(super) struct Validation {
 }
 
 impl Validation {
-    pub(super) fn meets(&self, objective_ms: f64) -> bool {
-        self.p99_ms.len() == RUNS && self.p99_ms.iter().all(|ms| *ms <= objective_ms)
-    }
-
     pub(super) fn comparison(&self, resource: Resource) -> Option<&Comparison> {
         self.comparisons.iter().find(|one| one.resource == resource.name())
     }
@@ -151,7 +151,8 @@ impl Evidence {
     /// The validation of this software, if it had today's producers and meets today's objective.
     fn usable(&self, args: &PlanArgs, software: Software) -> Option<&Validation> {
         let found = self.validation.get(&software);
-        found.filter(|one| one.meets(args.objective_ms()) && one.clients == args.client_flags())
+        let meets = |one: &Validation| one.p99_ms.iter().all(|ms| *ms <= args.objective_ms());
+        found.filter(|one| meets(one) && one.clients == args.client_flags())
     }
 
     pub(super) fn has_surveyed_clients(&self, args: &PlanArgs) -> bool {
@@ -252,54 +253,5 @@ impl Evidence {
         } && args.volume_type.as_ref().or(args.instance_type.as_ref()).is_none()
             && args.bucket_replication != Some(true);
         if is_possible { question.with_reachable_objective() } else { question }.bent_if_needed()
-    }
-
-    /// The validation that confirms this design. The error has the reason why there is none, and
-    /// whether a measurement contradicts the design.
-    pub(super) fn verdict(
-        &self,
-        args: &PlanArgs,
-        design: &Design<'_>,
-    ) -> Result<&Validation, (String, bool)> {
-        let Some(found) = self.validation.get(&design.software()) else {
-            if self.validation.is_empty()
-                && self.measured.software() == design.software()
-                && self.measured.failed_validation
-            {
-                return Err((
-                    "the stored plan failed its validation; see --validate".to_owned(),
-                    true,
-                ));
-            }
-            return Err(("it has not been run; see --validate".to_owned(), false));
-        };
-        let is_same = found.covers(design) && found.clients == args.client_flags();
-        let unknown = found.comparisons.iter().filter(|one| one.ratio().is_none());
-        let unknown: Vec<&str> = unknown.map(|one| &*one.resource).collect();
-        if !found.meets(args.objective_ms()) {
-            Err((format!("fewer than {RUNS} runs met the rate and the objective"), is_same))
-        } else if !found.disagreeing.is_empty() {
-            Err((
-                format!("the runs contradict the predicted {}", found.disagreeing.join(", ")),
-                true,
-            ))
-        } else if !is_same {
-            Err(("the runs had another shape; use --validate again".to_owned(), false))
-        } else if let Some(pid) = found.idle_pid {
-            Err((format!("process {pid} did not do a broker's work; check --broker-pid"), false))
-        } else if found.load.replicas < design.layout.replicas {
-            let (ran, planned) = (found.load.replicas, design.layout.replicas.ceil());
-            Err((format!("the runs had replication factor {ran}; use {planned} brokers"), false))
-        } else if !unknown.is_empty() {
-            Err((
-                format!(
-                    "loadgen could not measure {} on this cluster, or in such short runs",
-                    unknown.join(", ")
-                ),
-                false,
-            ))
-        } else {
-            Ok(found)
-        }
     }
 }

@@ -1,13 +1,14 @@
 //! `loadgen plan`: the cheapest cluster that carries a workload, and its monthly bill.
 //!
 //! `traffic`, `disk_writes` and `usage` predict what a broker uses, `design` sizes a candidate, `bill` prices it and `search`
-//! picks the winner, all without I/O. `survey` and `validation` measure a cluster on request, and
-//! `evidence` decides what their runs prove.
+//! picks the winner, all without I/O. `survey` and `validation` measure a cluster on request,
+//! `standing` decides what their runs prove about a design, and `conclusion` gives the exit status.
 
 mod applicability;
 mod args;
 mod bill;
 mod catalog;
+mod conclusion;
 mod conditions;
 mod counters;
 mod design;
@@ -16,6 +17,7 @@ mod estimate;
 mod evidence;
 mod format;
 mod measured;
+mod misses;
 mod offers;
 mod production;
 mod report;
@@ -25,6 +27,7 @@ mod search;
 mod settings;
 #[cfg(test)]
 mod simulation;
+mod standing;
 mod survey;
 mod tested;
 #[cfg(test)]
@@ -41,14 +44,17 @@ use crate::report::output::Output;
 use crate::session::Session;
 use applicability::StoredFlags;
 pub(crate) use args::PlanArgs;
+use conclusion::{Conclusion, Measurement};
 use conditions::Software;
-use evidence::{Evidence, MODEL_VERSION, RUNS};
+use evidence::{Evidence, MODEL_VERSION};
 use format::{duration, quantity};
+use misses::RUNS;
 use model::text::redacted;
 use offers::Offers;
 use production::Production;
 use runner::Runner;
 use runtime::clock;
+use workload::Workload;
 
 /// What a plan knows before it measures.
 struct Inputs {
@@ -101,18 +107,23 @@ fn refit(args: &PlanArgs, evidence: &mut Evidence) {
     }
 }
 
-/// Shows the plan of the shipped or stored costs, because the measurements take minutes.
+/// Shows the plan of the shipped or stored costs, because the measurements take minutes. Returns the
+/// planned peak in records per second.
 fn show_prediction(
     args: &PlanArgs,
     inputs: &Inputs,
     production: Option<&Production>,
     output: &Output,
-) -> Result<(), Failure> {
+) -> Result<f64, Failure> {
     let (mut args, mut evidence) = (args.clone(), inputs.evidence.clone());
     let software = *args.software.get_or_insert(Software::Weir);
     production.inspect(|production| production.apply(&mut args, &mut evidence, &inputs.stored));
     let design = evidence.question(&args, &inputs.offers, software).best();
-    design.map_or(Ok(()), |design| report::write_prediction(&args, &evidence, design, output))
+    if let Some(design) = design {
+        report::write_prediction(&args, &evidence, design, &Conclusion::before_runs(), output)?;
+    }
+    let workload = Workload::of(&args, None);
+    Ok(workload.mean.records_per_s * workload.peak_factor)
 }
 
 pub(crate) async fn run(mut args: PlanArgs, session: Session) -> Result<ExitStatus, Failure> {
@@ -128,31 +139,30 @@ pub(crate) async fn run(mut args: PlanArgs, session: Session) -> Result<ExitStat
 
 async fn plan(
     args: &mut PlanArgs,
-    inputs: Inputs,
+    mut inputs: Inputs,
     production: Option<Production>,
     session: &Session,
     output: &Output,
 ) -> Result<ExitStatus, Failure> {
-    let mut runner = None;
-    if args.validate {
-        let software = runner.insert(Runner::new(args, session, output).await?).software;
-        args.software.get_or_insert(software);
-        show_prediction(args, &inputs, production.as_ref(), output)?;
+    let runner = if args.validate { Some(Runner::new(args, session, output).await?) } else { None };
+    if let Some(runner) = &runner {
+        args.software.get_or_insert(runner.software);
+        let peak = show_prediction(args, &inputs, production.as_ref(), output)?;
+        let is_warmed = args.run.bootstrap_server.is_some() && args.warmup_runs > 0;
+        let is_cold = is_warmed && !survey::warm_up(runner, args, peak).await?;
+        if args.measure {
+            inputs.evidence.measured = survey::limits(args, runner).await?;
+        }
+        inputs.evidence.measured.cluster.is_cold = is_cold;
     }
     let Inputs { mut evidence, stored, offers } = inputs;
-    if let Some(runner) = &runner {
-        let is_external = args.run.bootstrap_server.is_some();
-        let is_cold = is_external && args.warmup_runs > 0 && !survey::warm_up(runner, args).await?;
-        if args.measure {
-            evidence.measured = survey::limits(args, runner).await?;
-        }
-        evidence.measured.cluster.is_cold = is_cold;
-    }
     let software = *args.software.get_or_insert(Software::Weir);
     production.inspect(|production| production.apply(args, &mut evidence, &stored));
     if let Some(runner) = &runner {
         validation::validate(args, &offers, runner, &mut evidence).await?;
     }
+    let measurement =
+        runner.map(|one| Measurement { software: one.software, runs: one.into_runs() });
     let question = evidence.question(args, &offers, software);
     let Some(design) = question.best() else {
         let mut failure = Failure::usage(format!(
@@ -166,9 +176,12 @@ async fn plan(
                 .message
                 .extend(lowest.map(|ms| format!(" (the lowest measured p99 was {ms:.1} ms)")));
         }
-        return Err(failure);
+        let mut runs = measurement.iter().flat_map(|all| &all.runs);
+        return Err(failure.after_runs(runs.any(|(_, result)| result.has_failed_verification())));
     };
-    report::write(args, &evidence, design, output)
+    let conclusion = Conclusion::of(args, &evidence, &design, measurement.as_ref());
+    report::write(args, &evidence, design, &conclusion, output)?;
+    Ok(conclusion.status)
 }
 
 /// Checks the options and describes the runs of a plan, for `--dry-run`.

@@ -21,7 +21,7 @@ use crate::terminal::status;
 use crate::verdict::result::RunResult;
 use runtime::fs::TemporaryDir;
 use runtime::{race, timer};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -65,9 +65,14 @@ async fn identify(args: &PlanArgs) -> Result<Cluster, Failure> {
     Ok(Cluster { software, machine_cores, ..topology(args, Some(brokers as u32)) })
 }
 
+/// The name of a run's directory, and the run's result.
+pub(super) type NamedRun = (String, Rc<RunResult>);
+
 /// The result of a run, and the rates per second of the [`Counters`] during its measurement.
 pub(super) struct Run {
-    pub(super) result: Box<RunResult>,
+    /// The name of the run's directory.
+    pub(super) name: String,
+    pub(super) result: Rc<RunResult>,
     pub(super) loopback_bytes: Option<f64>,
     pub(super) store: Option<StoreCounters>,
     /// The brokers' written bytes per write operation of the disk.
@@ -84,7 +89,7 @@ pub(super) struct Runner<'r> {
     pub(super) software: Software,
     session: &'r Session,
     output: &'r Output,
-    runs: Cell<u32>,
+    runs: RefCell<Vec<NamedRun>>,
 }
 
 impl<'r> Runner<'r> {
@@ -106,11 +111,15 @@ impl<'r> Runner<'r> {
         }
         let is_weir = cluster.software.as_ref().is_some_and(|name| name.starts_with("Weir"));
         let software = if is_weir { Software::Weir } else { Software::Kafka };
-        Ok(Self { base, cluster, software, session, output, runs: Cell::new(0) })
+        Ok(Self { base, cluster, software, session, output, runs: RefCell::default() })
+    }
+
+    pub(super) fn into_runs(self) -> Vec<NamedRun> {
+        self.runs.into_inner()
     }
 
     /// Performs a run, and reads the counters at both ends of its measurement.
-    async fn observe(&self, run: &Args, dir: &Path) -> Result<Run, Failure> {
+    async fn observe(&self, name: String, run: &Args, dir: &Path) -> Result<Run, Failure> {
         let (target, window) = (Target::of(run)?, Cell::new(None));
         let is_buffered = self.software == Software::Kafka && self.cluster.machine_cores.is_some();
         let written_back =
@@ -129,11 +138,12 @@ impl<'r> Runner<'r> {
         };
         let (before, pids) = (written_back().await, run.broker_pids());
         let work = work_of(pids);
-        let result = Box::new(race(Box::pin(execute(run, &target, &session, dir)), sample).await?);
+        let result = Rc::new(race(Box::pin(execute(run, &target, &session, dir)), sample).await?);
         let idle_pid =
             idle_process(&work, &work_of(pids), self.cluster.brokers as usize).map(|at| pids[at]);
         let Some((first, last)) = window.take() else {
             return Ok(Run {
+                name,
                 result,
                 loopback_bytes: None,
                 store: None,
@@ -157,7 +167,7 @@ impl<'r> Runner<'r> {
             uploaded_bytes: per_s(a.uploaded_bytes, b.uploaded_bytes),
             downloaded_bytes: per_s(a.downloaded_bytes, b.downloaded_bytes),
         });
-        Ok(Run { result, loopback_bytes, store, write_bytes, idle_pid })
+        Ok(Run { name, result, loopback_bytes, store, write_bytes, idle_pid })
     }
 
     /// All figures are per broker, so they are wrong once a broker has left or joined.
@@ -174,21 +184,41 @@ impl<'r> Runner<'r> {
         )))
     }
 
-    /// Runs the baseline workload at a rate, after `change` has adjusted its options.
+    /// As `run_to_judge`, but a run that fails its verification ends the command.
     pub(super) async fn run(
         &self,
         name: &str,
         rate: f64,
         change: impl Fn(&mut Args),
     ) -> Result<Run, Failure> {
-        let number = self.runs.get() + 1;
-        self.runs.set(number);
+        let run = self.run_to_judge(name, rate, change).await?;
+        match run.result.has_failed_verification() {
+            true => Err(self.failure(&run)),
+            false => Ok(run),
+        }
+    }
+
+    fn failure(&self, run: &Run) -> Failure {
+        let report = self.output.dir().join(&run.name).join("report.html");
+        let message = format!("run {} failed; see {}", run.name, report.display());
+        Failure { status: ExitStatus::from_code(run.result.exit_code), message }
+    }
+
+    /// Runs the baseline workload at a rate, after `change` has adjusted its options.
+    pub(super) async fn run_to_judge(
+        &self,
+        name: &str,
+        rate: f64,
+        change: impl Fn(&mut Args),
+    ) -> Result<Run, Failure> {
+        let number = self.runs.borrow().len() + 1;
         let mut run =
             Args { rate: Rate::Records(rate.round().max(1.0)), quiet: true, ..*self.base.clone() };
         // Runs differ in partitions and replication factor, so each needs its own topic.
         run.topic = run.topic.map(|topic| format!("{topic}-{number:02}"));
         change(&mut run);
-        let dir = self.output.subdirectory(&format!("{number:02}-{}", name.replace(' ', "-")))?;
+        let numbered = format!("{number:02}-{}", name.replace(' ', "-"));
+        let dir = self.output.subdirectory(&numbered)?;
         // Each embedded cluster has other ports and settings, so it needs its own log directories.
         let data = run.data_dir.as_ref().map(|parent| {
             let created =
@@ -199,18 +229,19 @@ impl<'r> Runner<'r> {
         });
         let data = data.transpose()?;
         run.data_dir = data.as_ref().map(|dir| dir.path().to_owned());
-        let observed = Box::pin(self.observe(&run, &dir)).await?;
+        let observed = Box::pin(self.observe(numbered, &run, &dir)).await?;
         let result = &observed.result;
+        self.runs.borrow_mut().push((observed.name.clone(), Rc::clone(result)));
         if self.session.is_interrupted() {
             let why = "interrupted before the plan was complete".to_owned();
             return Err(Failure { status: ExitStatus::Interrupted, message: why });
         }
-        let ending = ExitStatus::from_code(result.exit_code);
-        if matches!(ending, ExitStatus::RecordsLostOrRepeated | ExitStatus::OwnFailure) {
-            let why = format!("the run \"{name}\" failed; see {}/report.html", dir.display());
-            return Err(Failure { status: ending, message: why });
+        match ExitStatus::from_code(result.exit_code) {
+            ExitStatus::OwnFailure => return Err(self.failure(&observed)),
+            // A broker that has left must not hide the loss.
+            ExitStatus::RecordsLostOrRepeated => {}
+            _ => self.require_same_brokers(result)?,
         }
-        self.require_same_brokers(result)?;
         if !self.base.quiet {
             print_progress(name, result);
         }

@@ -22,7 +22,7 @@ fn single_partition(run: &mut Args) {
 }
 
 fn first_rate(args: &PlanArgs) -> f64 {
-    let rate = args.run.records_per_s().expect("an unthrottled rate was replaced");
+    let rate = args.run.records_per_s().expect("plan refuses an unthrottled rate");
     rate.min(args.max_rate.unwrap_or(rate)).round().max(1.0)
 }
 
@@ -68,6 +68,10 @@ pub(super) async fn limits(args: &PlanArgs, runner: &Runner<'_>) -> Result<Measu
 
 /// The failure of a plan whose objective no measured rate meets.
 fn no_rate_meets(args: &PlanArgs, measured: &Measured) -> Failure {
+    if measured.steps.iter().all(|step| step.is_own_limit) {
+        let why = "loadgen or its machine limited every run of --measure; use an idle machine";
+        return Failure { status: ExitStatus::Inconclusive, message: why.to_owned() };
+    }
     let reason = match measured.lowest_p99_ms() {
         Some(ms) => format!("the lowest end-to-end p99 was {ms:.1} ms, so relax the objective"),
         None => "the cluster sustained none of them; see the reports of the runs".to_owned(),
@@ -77,9 +81,14 @@ fn no_rate_meets(args: &PlanArgs, measured: &Measured) -> Failure {
 }
 
 /// Repeats warm-up runs on an external cluster until its CPU time per record stops changing.
-/// Returns false if that was measured and did not happen within `--warmup-runs`.
-pub(super) async fn warm_up(runner: &Runner<'_>, args: &PlanArgs) -> Result<bool, Failure> {
-    let rate = first_rate(args);
+/// Returns false if that was measured and did not happen within `--warmup-runs`. The rate is at most
+/// `--max-rate`, or else the planned peak.
+pub(super) async fn warm_up(
+    runner: &Runner<'_>,
+    args: &PlanArgs,
+    peak_records_per_s: f64,
+) -> Result<bool, Failure> {
+    let rate = first_rate(args).min(args.max_rate.unwrap_or(peak_records_per_s));
     let mut previous: Option<f64> = None;
     for number in 0..args.warmup_runs {
         if number == 0 {
@@ -89,8 +98,8 @@ pub(super) async fn warm_up(runner: &Runner<'_>, args: &PlanArgs) -> Result<bool
             runner.run("warm-up without linger", rate, many_requests).await?;
             continue;
         }
-        let used = runner.run("warm-up", rate, unchanged).await?.result.resources.broker;
-        let Some(used) = used else { break };
+        let result = runner.run("warm-up", rate, unchanged).await?.result;
+        let Some(used) = &result.resources.broker else { break };
         let cost = used.cpu_s_per_million_records;
         if previous.zip(cost).is_some_and(|(a, b)| (a - b).abs() <= LEVEL_TOLERANCE * a) {
             return Ok(true);

@@ -6,9 +6,9 @@
 use super::args::PlanArgs;
 use super::conditions::{Conditions, DEFAULTS, IO_BYTES, Software, Tiering};
 use super::design::Design;
-use super::evidence::{Comparison, Evidence, RUNS, Validation};
-use super::format::{figure, milliseconds};
+use super::evidence::{Comparison, Evidence, FANOUT_SLACK, Validation};
 use super::measured::{Observed, Step, mean};
+use super::misses::{Miss, RUNS, attempt};
 use super::offers::Offers;
 use super::resource::Resource;
 use super::runner::{Run, Runner, about};
@@ -23,7 +23,6 @@ use std::path::Path;
 /// The highest first rate for brokers that share this machine with loadgen.
 const BYTES_PER_S_PER_CORE: f64 = 25e6;
 const RECORDS_PER_S_PER_CORE: f64 = 100e3;
-const HALVINGS_MAX: usize = 5;
 const PARTITIONS_MAX: f64 = 2000.0;
 const CLIENTS_MAX: f64 = 200.0;
 /// A tiered partition uploads an object at this interval, because a run is too short for full ones.
@@ -159,7 +158,7 @@ impl<'d> Share<'d> {
         let uses_bucket = has_store && design.layout.bucket_replication;
         let load = Load {
             records_per_s: (peak.records_per_s * scale).round().max(1.0),
-            fanout: peak.fanout.round().clamp(1.0, CLIENTS_MAX),
+            fanout: (peak.fanout - FANOUT_SLACK).ceil().clamp(1.0, CLIENTS_MAX),
             replicas,
             brokers,
             partitions,
@@ -260,7 +259,7 @@ impl<'d> Share<'d> {
         let store =
             store.map_err(|error| Failure::own(format!("{}: {error}", parent.display())))?;
         let change = |run: &mut Args| self.configure(run, store.path());
-        let run = runner.run("validation", self.load.records_per_s, change).await?;
+        let run = runner.run_to_judge("validation", self.load.records_per_s, change).await?;
         let (observed, is_local) =
             (Observed::of("", &run.result), run.result.resources.broker.is_some());
         let is_steady = self.fresh_s.is_some_and(|[warmup_s, run_s]| {
@@ -324,43 +323,72 @@ impl<'d> Share<'d> {
     }
 }
 
-/// Halves the load until `RUNS` runs meet the objective. One miss after a success is repeated.
+/// The highest total rate of the runs, and why it is no higher.
+#[derive(Clone, Copy, Debug)]
+struct RateLimit {
+    records_per_s: f64,
+    reason: &'static str,
+}
+
+impl RateLimit {
+    /// Without `--max-rate`, an external cluster never gets more than the planned peak. `knee` is a
+    /// rate that this machine has just carried, or 0.
+    fn of(args: &PlanArgs, peak: &Load, cores: f64, knee: f64) -> Self {
+        let is_external = args.run.bootstrap_server.is_some();
+        let is_local = !is_external || !args.run.broker_pids().is_empty();
+        let local = cores * (BYTES_PER_S_PER_CORE / peak.record_bytes).min(RECORDS_PER_S_PER_CORE);
+        let local = local.max(knee);
+        let (records_per_s, reason) = match args.max_rate {
+            Some(rate) => (rate, "the limit of --max-rate"),
+            None if is_local && !(is_external && peak.records_per_s < local) => {
+                (local, "the default limit for this machine's cores; --max-rate raises it")
+            }
+            None => (peak.records_per_s, "the planned peak on more brokers; --max-rate raises it"),
+        };
+        Self { records_per_s, reason }
+    }
+}
+
+/// Runs the design's load, or as much of it as the limit and this machine allow. `missed` has the
+/// misses of earlier rounds.
 async fn round(
     design: &Design<'_>,
     runner: &Runner<'_>,
-    rate_max: f64,
+    limit: &mut RateLimit,
+    mut missed: Vec<Miss>,
 ) -> Result<Validation, Failure> {
     let (peak, costs) = (design.peak, &design.question.costs);
-    let whole = peak.records_per_s * f64::from(runner.cluster.brokers) / peak.brokers;
-    let was_refined = costs.factors != Factors::SHIPPED;
+    let whole = peak.records_per_s * (f64::from(runner.cluster.brokers) / peak.brokers);
+    // The rate of a run is a whole number, so a smaller excess does not lower the load.
+    let first = if limit.records_per_s < whole.floor() { limit.records_per_s / whole } else { 1.0 };
+    let run = async |fraction| {
+        let share = Share::of(design, runner, fraction);
+        let (run, amounts) = Box::pin(share.run(runner)).await?;
+        let (rate, objective_ms) =
+            (share.load.records_per_s, design.question.workload.objective_ms);
+        Ok(Miss::of(&run.name, rate, &run.result, objective_ms).map_or(Ok((run, amounts)), Err))
+    };
+    let (fraction, runs) = attempt(first, &mut missed, run).await?;
+    let share = Share::of(design, runner, fraction);
+    if fraction < first {
+        let reason = "loadgen or this machine missed a higher load";
+        *limit = RateLimit { records_per_s: share.load.records_per_s, reason };
+    }
+    let p99_ms = |(run, _): &Outcome| Step::of(0.0, &run.result).end_to_end_p99_ms;
     let mut found = Validation {
         planned: peak,
-        was_refined,
         write_amplification: costs.write_amplification,
         follower_fetching: Some(design.layout.follower_fetching),
+        load: share.load,
+        fraction,
+        limited_by: (fraction < 1.0).then(|| limit.reason.to_owned()),
+        p99_ms: runs.iter().filter_map(p99_ms).collect(),
+        missed,
+        was_refined: costs.factors != Factors::SHIPPED,
         ..Validation::default()
     };
-    for halvings in 0..=HALVINGS_MAX {
-        found.fraction = (rate_max / whole).min(1.0) / f64::from(1 << halvings);
-        let (share, mut runs, mut misses) =
-            (Share::of(design, runner, found.fraction), Vec::new(), 0);
-        (found.load, found.p99_ms) = (share.load, Vec::new());
-        while runs.len() < RUNS && misses <= runs.len().min(1) {
-            let run = share.run(runner).await?;
-            let step = Step::of(share.load.records_per_s, &run.0.result);
-            if step.meets(design.question.workload.objective_ms) {
-                found.p99_ms.extend(step.end_to_end_p99_ms);
-                runs.push(run);
-            } else {
-                let (rate, p99) = (figure(step.rate), milliseconds(step.end_to_end_p99_ms));
-                found.missed.push(format!("{rate} records/s offered, p99 {p99} ms"));
-                misses += 1;
-            }
-        }
-        if runs.len() == RUNS {
-            share.compare(&runs, &mut found);
-            break;
-        }
+    if runs.len() == RUNS {
+        share.compare(&runs, &mut found);
     }
     Ok(found)
 }
@@ -374,32 +402,25 @@ pub(super) async fn validate(
     evidence: &mut Evidence,
 ) -> Result<(), Failure> {
     let (software, cores) = (runner.software, runtime::thread::cpus().len() as f64);
-    let mut rate_max = args.max_rate;
-    if args.measure {
-        rate_max = Some(0.75 * evidence.measured.knee);
-    }
-    let mut first_round = Vec::new();
+    let knee = if args.measure { evidence.measured.knee } else { 0.0 };
+    let (mut limit, mut first_round, mut missed) = (None, Vec::new(), Vec::new());
     for _ in 0..2 {
         let Some(mut design) = evidence.question(args, offers, software).best() else { break };
         design.question.workload.objective_ms = args.objective_ms();
-        let local =
-            cores * (BYTES_PER_S_PER_CORE / design.peak.record_bytes).min(RECORDS_PER_S_PER_CORE);
-        let is_remote = args.run.bootstrap_server.is_some() && args.run.broker_pids().is_empty();
-        let first = rate_max.unwrap_or(if is_remote { f64::MAX } else { local });
+        let limit = limit.get_or_insert_with(|| RateLimit::of(args, &design.peak, cores, knee));
         let found = Validation {
             clients: args.client_flags(),
             first_round,
-            ..round(&design, runner, first).await?
+            ..round(&design, runner, limit, missed).await?
         };
         evidence.validation.insert(software, found.clone());
         if !found.disagreeing.is_empty() {
-            rate_max = Some(found.load.records_per_s);
-            first_round = found.comparisons;
+            (first_round, missed) = (found.comparisons, found.missed);
             continue;
         }
-        // A confirmed design is not replaced by one that nothing has confirmed.
-        if !evidence.question(args, offers, software).best().is_some_and(|next| found.covers(&next))
-        {
+        // The design that the runs have confirmed or failed is not replaced by one that has not run.
+        let next = evidence.question(args, offers, software).best();
+        if found.factors.is_none() || !next.is_some_and(|next| found.covers(&next)) {
             let (factors, compressed) =
                 (Some(design.question.costs.factors), Some(design.peak.compressed));
             evidence.validation.insert(software, Validation { factors, compressed, ..found });
@@ -407,4 +428,17 @@ pub(super) async fn validate(
         break;
     }
     Ok(())
+}
+
+#[test]
+fn an_external_cluster_gets_at_most_the_planned_peak_unless_max_rate_is_set() {
+    let limit = |flags: &str, records_per_s| {
+        let peak = Load { records_per_s, record_bytes: 1000.0, ..Load::default() };
+        RateLimit::of(&super::args::tests::parsed(flags), &peak, 2.0, 0.0).records_per_s
+    };
+    let local = format!("-b a:1 --broker-pid {}", std::process::id());
+    assert_eq!([1e3, 1e6].map(|peak| limit("-b a:1", peak)), [1e3, 1e6]);
+    assert_eq!([1e3, 1e6].map(|peak| limit(&local, peak)), [1e3, 5e4]);
+    assert_eq!([1e3, 1e6].map(|peak| limit("", peak)), [5e4, 5e4]);
+    assert_eq!([1e3, 1e6].map(|peak| limit("-b a:1 --max-rate 9k", peak)), [9e3, 9e3]);
 }

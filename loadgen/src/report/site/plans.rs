@@ -2,6 +2,7 @@
 
 use super::folders::Folder;
 use crate::numbers::{counted, thousands};
+use crate::options::stored_plan::has_proof;
 use crate::report::html::Html;
 use askama::Template;
 use serde_json::Value;
@@ -39,12 +40,22 @@ struct Card<'c> {
     warnings: Vec<&'c str>,
 }
 
+/// The CSS class of a card, and what the runs prove about its plan.
+fn validation(plan: &Value) -> (&'static str, &str) {
+    let stated = |otherwise| plan["confidence"].as_str().unwrap_or(otherwise);
+    match (plan["validated"].as_bool(), plan["proof"].as_str()) {
+        _ if has_proof(plan) => ("good", stated("The design is validated.")),
+        (Some(true), _) => (
+            "neutral",
+            "The design is NOT VALIDATED: its runs had a lower load or missed, so they only calibrate the model.",
+        ),
+        (None, _) | (_, Some("calibrated" | "unproven")) => ("neutral", stated("")),
+        (Some(false), _) => ("bad", stated("The design is NOT VALIDATED.")),
+    }
+}
+
 fn card<'c>(folder: &Folder, plan: &'c Value) -> Card<'c> {
-    let (class, validation) = match plan["validated"].as_bool() {
-        Some(true) => ("good", "The model is validated."),
-        Some(false) => ("bad", "The model is NOT validated."),
-        None => ("neutral", ""),
-    };
+    let (class, validation) = validation(plan);
     let winner = plan.get("recommended").unwrap_or(plan);
     let details = match (plan["comparison"].as_str(), plan["tiering"]["summary"].as_str()) {
         (Some(comparison), _) => {
@@ -61,7 +72,7 @@ fn card<'c>(folder: &Folder, plan: &'c Value) -> Card<'c> {
         figures: figures(winner),
         workload: plan["workload"].as_str().unwrap_or_default(),
         binding: winner["binding"].as_str(),
-        validation: plan["confidence"].as_str().unwrap_or(validation),
+        validation,
         others: others.filter_map(|one| Some((one["software"].as_str()?, figures(one)))).collect(),
         details,
         warnings: plan["warnings"]
@@ -81,4 +92,26 @@ fn figures(design: &Value) -> String {
     let cost = cost.map(|cost| format!("{} {currency} per month", thousands(cost)));
     let figures = [count("brokers", "broker"), count("partitions", "partition"), cost];
     figures.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn only_a_plan_with_runs_at_its_own_load_has_a_green_card() {
+    let stored = |fraction: f64, missed: &[&str]| {
+        let weir = serde_json::json!({ "fraction": fraction, "missed": missed });
+        serde_json::json!({
+            "software": "Weir", "validated": true, "confidence": "It is validated.",
+            "validation": { "weir": weir },
+        })
+    };
+    assert_eq!(validation(&stored(1.0, &[])), ("good", "It is validated."));
+    for plan in [stored(0.25, &[]), stored(1.0, &["a run"])] {
+        let (class, text) = validation(&plan);
+        assert!(class == "neutral" && text.contains("NOT VALIDATED"), "{plan}");
+    }
+    for (proof, class) in
+        [("validated", "good"), ("calibrated", "neutral"), ("contradicted", "bad")]
+    {
+        let plan = serde_json::json!({ "validated": proof == "validated", "proof": proof });
+        assert_eq!(validation(&plan).0, class);
+    }
 }

@@ -1,6 +1,7 @@
 //! The winning design, and the designs that the reports show beside it.
 
 use crate::experiments::plan::args::PlanArgs;
+use crate::experiments::plan::conclusion::Conclusion;
 use crate::experiments::plan::conditions::Software;
 use crate::experiments::plan::design::{Design, Fixed, Question};
 use crate::experiments::plan::evidence::Evidence;
@@ -31,6 +32,7 @@ pub(super) struct AtObjective<'p> {
 pub(super) struct Plan<'p> {
     pub(super) args: &'p PlanArgs,
     pub(super) evidence: &'p Evidence,
+    pub(super) conclusion: &'p Conclusion,
     pub(super) design: Design<'p>,
     /// The best design of the other software under the same rules, and that on Amazon MSK.
     pub(super) peer: Option<Design<'p>>,
@@ -188,7 +190,12 @@ fn objectives<'p>(questions: &[Question<'p>], given_ms: f64) -> Vec<AtObjective<
 }
 
 impl<'p> Plan<'p> {
-    pub(super) fn of(args: &'p PlanArgs, evidence: &'p Evidence, design: Design<'p>) -> Self {
+    pub(super) fn of(
+        args: &'p PlanArgs,
+        evidence: &'p Evidence,
+        design: Design<'p>,
+        conclusion: &'p Conclusion,
+    ) -> Self {
         let own = design.question;
         let other = evidence.question(args, own.offers, design.software().other());
         let kafka = if design.software() == Software::Kafka { own } else { other };
@@ -204,6 +211,7 @@ impl<'p> Plan<'p> {
         Self {
             args,
             evidence,
+            conclusion,
             peer: other.best(),
             msk: msk.and_then(|question| question.best()),
             unconstrained: free.unwrap_or_else(|| design.clone()),

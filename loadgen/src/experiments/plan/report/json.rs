@@ -8,6 +8,7 @@ use crate::experiments::plan::design::{Design, Need};
 use crate::experiments::plan::evidence::MODEL_VERSION;
 use crate::experiments::plan::measured::{Fleet, Measured, Shape, best_step};
 use crate::experiments::plan::resource::Resource;
+use crate::experiments::plan::standing::Proof;
 use crate::experiments::plan::usage::StoreRequests;
 use crate::experiments::plan::workload::Layout;
 use crate::options::stored_plan::FORMAT_VERSION;
@@ -168,7 +169,8 @@ pub(super) fn of(plan: &Plan<'_>) -> Value {
     });
     let validated = |one: &Design<'_>| {
         let mut fields = design(plan, one);
-        fields["validated"] = evidence.verdict(args, one).is_ok().into();
+        let proof = evidence.standing(args, one).proof;
+        (fields["validated"], fields["proof"]) = ((proof == Proof::Validated).into(), json!(proof));
         fields["confidence"] = plan.confidence(one).into();
         fields
     };
@@ -191,7 +193,7 @@ pub(super) fn of(plan: &Plan<'_>) -> Value {
         "bucket_replication": bucket_replication(plan, best),
     });
     for name in
-        ["software", "brokers", "binding", "partitions", "needs", "cost", "validated", "confidence"]
+        "software brokers binding partitions needs cost validated proof confidence".split(' ')
     {
         all[name] = all["recommended"][name].clone();
     }

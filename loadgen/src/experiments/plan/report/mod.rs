@@ -9,10 +9,11 @@ mod tables;
 mod warnings;
 
 use super::args::PlanArgs;
+use super::conclusion::Conclusion;
 use super::design::Design;
 use super::evidence::Evidence;
 use super::settings::JAVA_PRODUCERS;
-use crate::exit::{ExitStatus, Failure};
+use crate::exit::Failure;
 use crate::options::stored_plan::PREDICTION_DIR;
 use crate::report::markdown;
 use crate::report::output::{self, Output, pretty, show};
@@ -47,9 +48,11 @@ pub(super) fn write_prediction(
     args: &PlanArgs,
     evidence: &Evidence,
     design: Design<'_>,
+    conclusion: &Conclusion,
     output: &Output,
 ) -> Result<(), Failure> {
-    let (plan, dir) = (Plan::of(args, evidence, design), output.subdirectory(PREDICTION_DIR)?);
+    let plan = Plan::of(args, evidence, design, conclusion);
+    let dir = output.subdirectory(PREDICTION_DIR)?;
     write_files(&plan, &dir)?;
     let next = "Measurements follow and may refine this plan. Ctrl-C stops them, and keeps it.";
     show(&format!("{}\n{next}", as_text(&plan)), &dir);
@@ -60,14 +63,14 @@ pub(super) fn write(
     args: &PlanArgs,
     evidence: &Evidence,
     design: Design<'_>,
+    conclusion: &Conclusion,
     output: &Output,
-) -> Result<ExitStatus, Failure> {
-    let plan = Plan::of(args, evidence, design);
+) -> Result<(), Failure> {
+    let plan = Plan::of(args, evidence, design, conclusion);
     let details = write_files(&plan, output.dir())?;
-    show(&format!("{}\n{details}", as_text(&plan)), output.dir());
-    let is_contradicted =
-        plan.both().any(|one| matches!(evidence.verdict(args, one), Err((_, true))));
-    Ok(if is_contradicted { ExitStatus::Invalid } else { ExitStatus::Success })
+    let reason = printable(&plan.conclusion.reason);
+    show(&format!("{}\n{details}\n{reason}", as_text(&plan)), output.dir());
+    Ok(())
 }
 
 fn as_markdown(plan: &Plan<'_>, first: &[Section], settings: &str, rest: &[Section]) -> String {

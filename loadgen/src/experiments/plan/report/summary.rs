@@ -3,7 +3,6 @@
 use super::choices::{Assumption, AtObjective, Plan};
 use crate::experiments::plan::conditions::Software;
 use crate::experiments::plan::design::Design;
-use crate::experiments::plan::evidence::RUNS;
 use crate::experiments::plan::format::{duration, figure, quantity};
 use crate::experiments::plan::resource::Resource;
 use crate::numbers::thousands;
@@ -219,27 +218,20 @@ impl Plan<'_> {
         }
     }
 
+    /// States what the runs prove about a design, and names each run that missed.
     pub(super) fn confidence(&self, design: &Design<'_>) -> String {
-        let name = design.software().name();
-        match self.evidence.verdict(self.args, design) {
-            Ok(found) => format!(
-                "The {name} design is validated by {RUNS} runs at {}% of a broker's peak{}.{}",
-                figure((found.fraction * 1e4).round() / 100.0),
-                if found.load.is_tiered == design.layout.tiering {
-                    ""
-                } else {
-                    ", without its tiering plug-in"
-                },
-                match found.missed.len() as f64 {
-                    0.0 => String::new(),
-                    count => format!(
-                        " On the measured cluster, {} missed the rate or the objective.",
-                        quantity(count, "other run")
-                    ),
-                }
-            ),
-            Err((why, _)) => format!("The {name} design is NOT VALIDATED: {why}."),
+        let sentence = self.evidence.standing(self.args, design).sentence;
+        let found = self.evidence.validation.get(&design.software());
+        let missed: Vec<_> =
+            found.iter().flat_map(|one| &one.missed).map(ToString::to_string).collect();
+        if missed.is_empty() {
+            return sentence;
         }
+        format!(
+            "{sentence} {} missed: {}.",
+            quantity(missed.len() as f64, "run"),
+            missed.join(", ")
+        )
     }
 
     fn capacity(&self) -> Option<String> {

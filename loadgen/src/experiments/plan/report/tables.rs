@@ -119,12 +119,6 @@ pub(super) fn validation(plan: &Plan<'_>, design: &Design<'_>) -> Option<Section
             .collect();
         lead += &format!(" Those runs had differed from their prediction: {}.", errors.join(", "));
     }
-    if !found.missed.is_empty() {
-        lead += &format!(
-            " These runs missed the rate or the objective, and calibrate nothing: {}.",
-            found.missed.join("; ")
-        );
-    }
     let title = format!("Validation of {}", design.name());
     Some(Section::new(&title, &lead, &["per broker", "predicted", "measured", "difference"], rows))
 }
