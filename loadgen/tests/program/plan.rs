@@ -76,6 +76,14 @@ impl Plan {
     }
 }
 
+/// The flags of `base` that `changes` does not set, followed by `changes`.
+fn overridden(base: &str, changes: &str) -> String {
+    let name = |flag: &str| flag.split([' ', '=']).next().unwrap_or_default().to_owned();
+    let changed: Vec<String> = changes.split("--").map(name).collect();
+    let kept = base.split("--").filter(|flag| !changed.contains(&name(flag)));
+    kept.map(|flag| format!("--{flag} ")).chain([changes.to_owned()]).collect()
+}
+
 #[test]
 fn plan_json_of_an_earlier_release_keeps_its_fixed_disk_its_measurements_and_its_fields() {
     let plan = Plan::of_earlier("--tiering=false");
@@ -220,7 +228,8 @@ fn a_workload_without_a_design_names_its_limit_and_inputs_that_have_one() {
         let refused = Plan::of(flags);
         assert!(refused.code > 0 && refused.stderr.contains(limit), "{}", refused.stderr);
         for input in refused.stderr.split_once("feasible input is ").unwrap().1.split(", or ") {
-            let plan = Plan::of(&format!("{flags} {}", input.replace(" with ", " ")));
+            let input = input.replace(" with ", " ");
+            let plan = Plan::of(&overridden(flags, &input));
             assert_eq!(plan.code, 0, "{flags} {input}: {}", plan.stderr);
         }
     }
@@ -268,14 +277,74 @@ fn hardware_outside_the_catalog_does_not_lower_the_bill() {
 }
 
 #[test]
-fn run_options_that_cannot_be_applied_cause_a_warning() {
-    for flags in ["--fetch-min-bytes 9", "--duration 1s", "--rate 5k"] {
-        let plan = Plan::of_earlier(flags);
-        let warning = format!("{} has no effect", words(flags)[0]);
-        assert!(plan.code == 0 && plan.stderr.contains(&warning), "{flags}: {}", plan.stderr);
+fn run_options_that_cannot_be_applied_are_refused_and_start_no_run() {
+    let dir = temporary();
+    let recording = dir.path().join("replay.csv");
+    std::fs::write(&recording, "at_ms,key,key_bytes,value_bytes\n0,,,100\n").unwrap();
+    let replay = format!("--replay {}", recording.display());
+    for flags in [
+        "--fetch-min-bytes 9",
+        "--duration 30s",
+        "--bootstrap-server 127.0.0.1:1",
+        "--brokers 3",
+        "--max-rate 5k",
+        "--compressibility 0.5",
+        "--rate max",
+        "--rate max --measure",
+        "--rate-profile ramp:1..9",
+        "--fault pause@1s --validate",
+        "--warmup auto --validate",
+        &replay,
+        &format!("{replay} --validate"),
+    ] {
+        let plan = Plan::of(&format!("{flags} --dry-run"));
+        let refusal = format!("{} cannot be applied", words(flags)[0]);
+        assert!(plan.code == 1 && plan.stderr.contains(&refusal), "{flags}: {}", plan.stderr);
     }
-    let plan = Plan::run(&words("--fault pause@1s --dry-run"));
-    assert!(plan.code == 0 && plan.stderr.contains("--fault has no effect"), "{}", plan.stderr);
+}
+
+#[test]
+fn runs_on_an_external_cluster_need_a_rate_that_the_user_has_stated() {
+    for (flags, code) in [
+        ("--validate", 1),
+        ("--validate --target-rate 5k", 0),
+        ("--validate --max-rate 5k", 0),
+        ("--measure --target-rate 5k", 1),
+        ("--measure --max-rate 5k", 0),
+    ] {
+        let plan = Plan::of(&format!("-b 127.0.0.1:1 {flags} --dry-run"));
+        assert_eq!(plan.code, code, "{flags}: {}", plan.stderr);
+        assert_eq!(plan.stderr.contains("--max-rate"), code == 1, "{flags}: {}", plan.stderr);
+    }
+}
+
+#[test]
+fn two_names_of_one_input_are_refused_if_their_values_differ() {
+    for (name, own) in [
+        ("--rate", "--target-rate"),
+        ("--producers", "--target-producers"),
+        ("--record-size", "--target-record-size"),
+        ("--groups", "--read-fanout"),
+        ("--consumers", "--consumer-parallelism"),
+        ("--partitions", "--target-partitions"),
+        ("--replication-factor", "--replicas"),
+    ] {
+        let [same, other] =
+            [100, 200].map(|value| Plan::of(&format!("{name} 100 {own} {value} --dry-run")));
+        assert_eq!((same.code, other.code), (0, 1), "{name}: {}", same.stderr);
+        assert!(other.stderr.contains(&format!("{name} and {own}")), "{}", other.stderr);
+    }
+}
+
+#[test]
+fn a_scenario_sets_the_planned_rate_and_partitions_and_a_flag_overrides_it() {
+    let dir = temporary();
+    let path = dir.path().join("scenario.toml");
+    std::fs::write(&path, "rate = '5k'\npartitions = 12\ngroups = 2\nduration = '9s'").unwrap();
+    let plan = Plan::of(&format!("--scenario {} --read-fanout 3", path.display()));
+    let inputs = ["/target/rate/mid", "/partitions", "/target/read_fanout"];
+    assert_eq!((plan.code, inputs.map(|one| plan.number(one))), (0, [5000.0, 12.0, 3.0]));
+    assert!(plan.warns("settings of the file: duration."), "{}", plan.stdout);
 }
 
 #[test]
@@ -463,7 +532,7 @@ fn a_change_of_the_broker_count_ends_the_measurement_without_a_plan() {
     let (mut second, dir) = (cluster.nodes.pop().unwrap(), temporary());
     cluster.start();
     let flags = format!(
-        "plan --bootstrap-server {} --objective 60s --rate 50 --max-rate 3200 --duration 1s --warmup 0s --warmup-runs 0",
+        "plan --measure --bootstrap-server {} --objective 60s --rate 50 --max-rate 3200 --duration 1s --warmup 0s --warmup-runs 0",
         cluster.bootstrap_servers()
     );
     let output = std::thread::scope(|scope| {
@@ -541,7 +610,7 @@ fn prometheus_supplies_the_workload_and_calibrates_the_cpu() {
 
 #[test]
 fn a_dry_run_describes_all_runs() {
-    let plan = Plan::run(&words("--dry-run --duration 4s --warmup 1s"));
+    let plan = Plan::run(&words("--validate --dry-run --duration 4s --warmup 1s"));
     for text in
         ["3 embedded brokers, replication factor 3", "at least 3 to validate", "5 seconds each"]
     {
@@ -568,9 +637,9 @@ fn the_cheapest_disks_hold_one_segment_per_replica_beyond_the_retention() {
 #[test]
 fn bucket_replication_is_recommended_only_where_it_pays_and_the_objective_allows() {
     let verdict = |flags: &str| {
-        let plan = Plan::of(&format!(
-            "--zones 3 --linger-ms 100 --batch-size 1000000 --target-rate 20MB --retention 1h {flags}"
-        ));
+        let base =
+            "--zones 3 --linger-ms 100 --batch-size 1000000 --target-rate 20MB --retention 1h";
+        let plan = Plan::of(&overridden(base, flags));
         let [own, cheapest] = ["/bucket_replication/recommended", "/cheapest/bucket_replication"]
             .map(|pointer| plan.json.pointer(pointer) == Some(&Value::Bool(true)));
         assert_eq!(own, cheapest, "{flags}: {}", plan.stderr);
@@ -617,18 +686,16 @@ fn predicted_cpu_of_the_readme_load_is_near_its_published_measurements() {
 
 #[test]
 fn rate_and_partitions_are_planned_and_printed_before_the_first_run() {
-    let plan = Plan::of("--rate 300 --partitions 12 --dry-run");
-    assert!(plan.stdout.contains("--target-rate=300..300..300"), "{}", plan.stdout);
-    assert!(plan.stdout.contains("--target-partitions=12"), "{}", plan.stdout);
-    for flags in ["--measure", "--target-rate 5MB"] {
+    for (flags, runs) in [("", "none;"), ("--validate", "at least 3"), ("--measure", "about 15")] {
         let outline = Plan::of(&format!("--rate 300 --partitions 12 {flags} --dry-run")).stdout;
-        assert!(
-            !outline.contains("=300..") && !outline.contains("--target-partitions"),
-            "{outline}"
-        );
+        for text in ["--target-rate=300..300..300", "--target-partitions=12", runs] {
+            assert!(outline.contains(text), "{flags}: {outline}");
+        }
     }
+    let ladder = Plan::of("--measure --rate 300 --target-rate 9k --dry-run").stdout;
+    assert!(ladder.contains("--target-rate=9000.."), "{ladder}");
     // The first run fails, because its directory cannot be created.
-    let plan = Plan::of("--rate 100000 --partitions 12 --data-dir /dev/null/data");
+    let plan = Plan::of("--validate --rate 100000 --partitions 12 --data-dir /dev/null/data");
     assert!(plan.code == 1 && plan.stderr.contains("--data-dir"), "{}", plan.stderr);
     for text in ["(100,000 records/s)", "12 partitions", "00-prediction/report.html"] {
         assert!(
@@ -856,7 +923,7 @@ fn settings_that_brokers_refuse_and_uneven_producers_or_keys_cause_a_warning() {
 #[test]
 fn from_opens_the_prediction_of_a_plan_whose_measurements_ended_early() {
     let dir = temporary();
-    let failed = loadgen(&words("plan --rate 700 --data-dir /dev/null/data"), &dir);
+    let failed = loadgen(&words("plan --validate --rate 700 --data-dir /dev/null/data"), &dir);
     assert_eq!(failed.status.code(), Some(1));
     let plan = Plan::run(&["--from", dir.path().join("result").to_str().unwrap()]);
     assert_eq!(plan.number("/target/rate/mid"), 700.0);

@@ -1,31 +1,31 @@
-//! Decides which options of a single loadgen run `loadgen plan` applies, ignores with a warning, or
-//! rejects.
+//! Decides which options of a single loadgen run `loadgen plan` applies, and refuses the others.
+//!
+//! Only `--validate` and `--measure` start runs. A scenario or workload file describes a run, so a
+//! plan without runs lists the settings of such a file that it leaves unused, and refuses those that
+//! define the rate.
 
 use super::args::PlanArgs;
 use super::estimate::{Estimate, TargetRate};
+use super::format::figure;
 use super::measured::Measured;
 use crate::load::schedule::Profile;
 use crate::load::{Rate, Warmup};
-use crate::options::applicability::ignored;
+use crate::options::applicability::check_single;
 use crate::options::args::Args;
 use crate::options::client_flags::CLIENT_OPTIONS;
+use crate::options::flags;
 use crate::options::given::{is_given, is_typed};
-use crate::redaction;
-use crate::terminal::status;
-use clap::Args as _;
-use std::mem::{replace, take};
+use model::Compression;
 
 /// Partitions of the measured topics, unless `--partitions` is set.
 const MEASURED_PARTITIONS: i32 = 12;
-/// The first of the rising rates that `loadgen plan` measures, in records per second, if `--rate`
-/// is `max`.
-const FIRST_RATE: f64 = 10_000.0;
 /// The run options that apply without a measurement, beside `CLIENT_OPTIONS` and `WHAT_IF`.
-const ALWAYS_APPLIED: [&str; 10] = [
+const ALWAYS_APPLIED: [&str; 11] = [
     "scenario",
     "workload",
     "driver",
     "output",
+    "junit",
     "tag",
     "dry-run",
     "quiet",
@@ -33,22 +33,9 @@ const ALWAYS_APPLIED: [&str; 10] = [
     "payload-delimiter",
     "rack-aware-partitioner",
 ];
-/// The options that request a measurement by themselves.
-const MEASURING: [&str; 10] = [
-    "bootstrap-server",
-    "rate",
-    "max-rate",
-    "duration",
-    "warmup",
-    "brokers",
-    "data-dir",
-    "broker-config",
-    "assert",
-    "topic",
-];
 /// The run options that change the planned workload, each with the option of `loadgen plan` that
-/// sets the same input.
-const WHAT_IF: [(&str, &str); 7] = [
+/// sets the same input. The rate is last, because a rate in bytes depends on the record size.
+const WHAT_IF: [(&str, &str); 8] = [
     ("producers", "target-producers"),
     ("record-size", "target-record-size"),
     ("payload-file", "target-record-size"),
@@ -56,6 +43,7 @@ const WHAT_IF: [(&str, &str); 7] = [
     ("consumers", "consumer-parallelism"),
     ("partitions", "target-partitions"),
     ("replication-factor", "copies"),
+    ("rate", "target-rate"),
 ];
 
 /// The flags that `--from` read from a stored plan.json. An option that the user sets in this
@@ -64,153 +52,195 @@ const WHAT_IF: [(&str, &str); 7] = [
 pub(super) struct StoredFlags(pub(super) Vec<String>);
 
 impl StoredFlags {
+    /// The stored value of an option.
+    pub(super) fn value(&self, name: &str) -> Option<&str> {
+        self.0.iter().find_map(|flag| flag.strip_prefix(&format!("--{name}=")))
+    }
+
     /// Whether the user set this option for this plan, rather than for the stored one.
     pub(super) fn is_set_now(&self, name: &str) -> bool {
-        let is_stored = self.0.iter().any(|flag| flag.starts_with(&format!("--{name}=")));
-        is_typed(name) || is_given(name) && !is_stored
+        is_typed(name) || is_given(name) && self.value(name).is_none()
     }
 }
 
-/// Drops the run options that a measurement cannot use.
-fn for_measuring(args: &mut PlanArgs, plans_rate: bool) -> Result<(), String> {
-    let run = &mut args.run;
-    if run.consumer_count() == 0 || run.without_timing {
-        let flag = if run.without_timing { "--without-timing" } else { "--consumers 0" };
-        return Err(format!(
-            "{flag} cannot be used with plan, because plan measures end-to-end latency; omit it"
-        ));
+fn refusal(name: &str, why: &str) -> String {
+    format!("--{name} cannot be applied to this plan: {why}")
+}
+
+/// Refuses the first option whose condition holds, given as (name, condition, reason).
+fn refuse_any<const N: usize>(all: [(&str, bool, &str); N]) -> Result<(), String> {
+    all.into_iter().find(|one| one.1).map_or(Ok(()), |(name, _, why)| Err(refusal(name, why)))
+}
+
+/// Refuses the loads that no plan can describe, from any source.
+fn check_load(run: &Args) -> Result<(), String> {
+    let steady = "a plan needs a steady rate; set --target-rate, --peak-factor and --record-size";
+    refuse_any([
+        ("replay", run.replay.is_some(), steady),
+        ("replay-speed", run.replay_speed != 1.0 || is_typed("replay-speed"), steady),
+        ("rate-profile", run.rate_profile != Profile::Constant, steady),
+        ("rate", run.rate == Rate::Max, "plan never runs unthrottled; set a rate"),
+        (
+            "rack-aware-partitioner",
+            is_typed("rack-aware-partitioner") && !run.partitioner().is_sticky(),
+            "it needs records without keys and a sticky --partitioner",
+        ),
+        (
+            "compressibility",
+            is_typed("compressibility")
+                && run.compressibility > 0.0
+                && run.compression_type == Compression::None,
+            "the records are not compressed; set --compression-type",
+        ),
+    ])
+}
+
+/// Refuses runs on an external cluster whose rate has no limit that the user has stated.
+fn check_rate_limit(args: &PlanArgs) -> Result<(), String> {
+    if args.run.bootstrap_server.is_none() || args.max_rate.is_some() {
+        return Ok(());
     }
-    let (steady, short) =
-        ("plan measures steady loads of a fixed --duration", "plan consists of many short runs");
-    let dropped = [
-        ("rate", run.rate == Rate::Max, "plan needs a first rate, and starts at 10,000 records/s"),
-        (
-            "rate-profile",
-            replace(&mut run.rate_profile, Profile::Constant) != Profile::Constant,
-            steady,
-        ),
-        (
-            "rate",
-            !args.measure && is_typed("rate") && !plans_rate,
-            "--validate runs the planned rate; limit it with --max-rate",
-        ),
-        ("warmup", matches!(run.warmup, Warmup::Auto), "plan needs a fixed warm-up, and uses 60 s"),
+    if args.measure {
+        return Err("--measure raises the rate until the cluster misses the objective, so it \
+                    requires --max-rate on an external cluster"
+            .to_owned());
+    }
+    match is_given("target-rate") || is_given("rate") || args.prometheus.is_some() {
+        true => Ok(()),
+        false => Err("--validate runs the planned peak, so it requires --target-rate or \
+                      --max-rate on an external cluster"
+            .to_owned()),
+    }
+}
+
+/// Refuses the run options that a measurement cannot use, and completes the others.
+fn for_measuring(args: &mut PlanArgs) -> Result<(), String> {
+    check_rate_limit(args)?;
+    let run = &mut args.run;
+    let latency = "its runs measure end-to-end latency, which needs timing and consumers";
+    let steady = "its runs have a steady load of a fixed --duration";
+    let short = "it consists of many short runs";
+    refuse_any([
+        ("without-timing", run.without_timing, latency),
+        ("consumers", run.consumer_count() == 0, latency),
+        ("warmup", matches!(run.warmup, Warmup::Auto), "its runs need a fixed warm-up, such as 5s"),
         (
             "client-rack",
             !args.measure && run.bootstrap_server.is_none() && is_given("client-rack"),
             "--validate gives embedded brokers one rack for each of --zones",
         ),
-        ("replay", run.replay.take().is_some(), steady),
-        ("num-records", run.num_records.take().is_some(), steady),
-        ("fault", !take(&mut run.fault).is_empty(), steady),
-        ("backlog", take(&mut run.backlog) > 0.0, steady),
-        ("cold-backlog", take(&mut run.cold_backlog) > 0.0, steady),
-        ("late-groups", take(&mut run.late_groups) > 0, steady),
-        ("scale-consumers", take(&mut run.scale_consumers), steady),
-        ("watch-group", run.watch_group.take().is_some(), "plan sizes brokers; use loadgen search"),
-        ("junit", run.junit.take().is_some(), "plan exceeds the objectives on purpose"),
-        ("metrics-listen", run.metrics_listen.take().is_some(), short),
-        ("full-screen", take(&mut run.full_screen), short),
-    ];
-    dropped.iter().filter(|(_, is_set, _)| *is_set).for_each(|(name, _, why)| ignored(name, why));
-    if run.rate == Rate::Max {
-        run.rate = Rate::Records(FIRST_RATE);
-    }
+        ("num-records", run.num_records.is_some(), steady),
+        ("fault", !run.fault.is_empty(), steady),
+        ("backlog", run.backlog > 0.0, steady),
+        ("cold-backlog", run.cold_backlog > 0.0, steady),
+        ("late-groups", run.late_groups > 0, steady),
+        ("scale-consumers", run.scale_consumers, steady),
+        ("watch-group", run.watch_group.is_some(), "it sizes brokers; use loadgen search"),
+        ("metrics-listen", run.metrics_listen.is_some(), short),
+        ("full-screen", run.full_screen, short),
+    ])?;
     // The counters of the machine are read at fixed times.
     run.warmup = Warmup::Fixed(run.warmup.longest());
     if !is_given("partitions") {
-        args.run.partitions = MEASURED_PARTITIONS;
+        run.partitions = MEASURED_PARTITIONS;
     }
     Ok(())
 }
 
-/// Warns of the run options that only a measurement applies, unless the stored one had their value.
-fn warn_of_unused(args: &mut PlanArgs, measured: &Measured) {
-    let (command, options) =
-        (Args::augment_args(clap::Command::new("run")), redaction::options(&args.run));
+/// Refuses the flags that only a measurement applies, and lists such settings of a file.
+fn for_calculating(args: &mut PlanArgs) -> Result<(), String> {
+    let no_run = "it performs no run without --validate or --measure";
+    refuse_any(["max-rate", "warmup-runs"].map(|name| (name, is_given(name), no_run)))?;
     let is_min_isr = |setting: &String| setting.starts_with("min.insync.replicas=");
     let is_applied = |name: &str| {
         ALWAYS_APPLIED.contains(&name)
             || CLIENT_OPTIONS.contains(&name)
             || WHAT_IF.iter().any(|(what_if, _)| *what_if == name)
             || name == "topic-config" && args.run.topic_config.iter().all(is_min_isr)
-            || options.get(name).is_some_and(|value| measured.options.get(name) == Some(value))
     };
+    let (command, values, defaults) = (flags::command(), args.run.values(), flags::defaults());
     let names = command.get_arguments().filter_map(clap::Arg::get_long);
+    let mut of_files = Vec::new();
     for name in names.filter(|name| is_given(name) && !is_applied(name)) {
-        let remedy = match name {
-            "rate" => "set the planned rate with --target-rate",
-            "brokers" => "fix the broker count with --target-brokers",
-            _ => "add --validate to apply it",
-        };
-        ignored(name, &format!("this plan performs no run; {remedy}"));
-        args.notes.push(format!("--{name} has no effect on this plan."));
-    }
-}
-
-fn planned_partitions(run: &Args) -> u32 {
-    run.partitions.unsigned_abs().saturating_mul(run.topics)
-}
-
-/// Plans the load of `--rate`, unless that is only the first rate of `--measure` or the planned rate
-/// has another source. Returns whether it does.
-fn apply_rate(args: &mut PlanArgs) -> bool {
-    let has_source = is_given("target-rate") || args.from.is_some() || args.prometheus.is_some();
-    let rate = args.run.records_per_s().filter(|_| is_given("rate") && args.run.rate != Rate::Max);
-    let Some(rate) = rate.filter(|rate| *rate > 0.0 && !has_source && !args.measure) else {
-        return false;
-    };
-    args.target_rate = TargetRate::Records(Estimate::exact(rate));
-    true
-}
-
-fn apply_what_if(
-    args: &mut PlanArgs,
-    measured: &Measured,
-    stored: &StoredFlags,
-) -> Result<(), String> {
-    let run = &args.run;
-    for (name, own) in WHAT_IF.into_iter().filter(|(name, _)| is_given(name)) {
-        match name {
-            _ if stored.is_set_now(own) && args.from.is_some() => {
-                return Err(format!(
-                    "with --from, --{name} and --{own} set the same input; omit one"
-                ));
-            }
-            // These describe the load with which the limits are measured.
-            _ if args.measure && (stored.is_set_now(own) || name == "partitions") => {}
-            _ if stored.is_set_now(own) => ignored(name, &format!("--{own} sets the same input")),
-            "producers" => args.target_producers = run.producers,
-            "record-size" | "payload-file" => {
-                args.target_record_size = Some(run.record_bytes().max(1.0))
-            }
-            "groups" => args.read_fanout = Some(f64::from(run.groups)),
-            "consumers" if run.consumers == Some(0) => args.read_fanout = Some(0.0),
-            "consumers" => args.consumer_parallelism = run.consumers,
-            "partitions" => args.target_partitions = Some(planned_partitions(run)),
-            _ if run.replication_factor > 0 => {
-                args.replicas = Some(f64::from(run.replication_factor))
-            }
-            _ => {}
+        if is_typed(name) {
+            let remedy =
+                if name == "brokers" { "; plan a count with --target-brokers" } else { "" };
+            return Err(refusal(name, no_run) + remedy);
         }
+        of_files.extend((values.get(name) != defaults.get(name)).then_some(name));
     }
-    if !measured.runs.is_empty() {
-        args.target_record_size.get_or_insert(measured.shape.record_bytes);
-        args.read_fanout.get_or_insert(measured.shape.groups);
-        args.software.get_or_insert(measured.software());
+    args.notes.extend((!of_files.is_empty()).then(|| {
+        format!("Only --validate applies these settings of the file: {}.", of_files.join(", "))
+    }));
+    Ok(())
+}
+
+/// The value that a run option gives its input of the plan, and the value that the input has.
+fn values_of(args: &PlanArgs, name: &str) -> Option<(f64, Option<f64>)> {
+    let (run, count) = (&args.run, |count: Option<u32>| count.map(f64::from));
+    Some(match name {
+        "producers" => (count(run.producers)?, count(args.target_producers)),
+        "record-size" | "payload-file" => (run.record_bytes().max(1.0), args.target_record_size),
+        "groups" if run.consumers == Some(0) => return None,
+        "groups" => (f64::from(run.groups), args.read_fanout),
+        "consumers" if run.consumers == Some(0) => (0.0, args.read_fanout),
+        "consumers" => (count(run.consumers)?, count(args.consumer_parallelism)),
+        "partitions" => {
+            (f64::from(run.partitions) * f64::from(run.topics), count(args.target_partitions))
+        }
+        "replication-factor" => {
+            (Some(f64::from(run.replication_factor)).filter(|n| *n > 0.0)?, args.replicas)
+        }
+        _ => {
+            let bytes = args.target_record_size.unwrap_or_else(|| run.record_bytes().max(1.0));
+            let own = Some(args.target_rate.records_per_s(bytes)).filter(|own| !own.is_range());
+            (planned_rate(run)?.records_per_s(bytes).mid, own.map(|own| own.mid))
+        }
+    })
+}
+
+fn planned_rate(run: &Args) -> Option<TargetRate> {
+    match run.rate {
+        Rate::Records(rate) => Some(TargetRate::Records(Estimate::exact(rate))),
+        Rate::Bytes(rate) => Some(TargetRate::Bytes(Estimate::exact(rate))),
+        Rate::Max => None,
+    }
+}
+
+fn set_input(args: &mut PlanArgs, own: &str, value: f64) {
+    match own {
+        "target-producers" => args.target_producers = Some(value as u32),
+        "target-record-size" => args.target_record_size = Some(value),
+        "read-fanout" => args.read_fanout = Some(value),
+        "consumer-parallelism" => args.consumer_parallelism = Some(value as u32),
+        "target-partitions" => args.target_partitions = Some(value as u32),
+        "copies" => args.replicas = Some(value),
+        _ => args.target_rate = planned_rate(&args.run).unwrap_or(args.target_rate),
+    }
+}
+
+/// Sets the inputs that run options describe. A flag overrides a file, and both override `--from`.
+fn apply_what_if(args: &mut PlanArgs, stored: &StoredFlags) -> Result<(), String> {
+    for (name, own) in WHAT_IF.into_iter().filter(|(name, _)| is_given(name)) {
+        let Some((value, planned)) = values_of(args, name) else { continue };
+        let own = if name == "consumers" && value == 0.0 { "read-fanout" } else { own };
+        let has_other_rate = name == "rate" && (args.from.is_some() || args.prometheus.is_some());
+        if args.measure && (stored.is_set_now(own) || has_other_rate) {
+            // The run option then describes only the load with which the limits are measured.
+        } else if !stored.is_set_now(own) || is_typed(name) && !is_typed(own) {
+            set_input(args, own, value);
+        } else if is_typed(name) == is_typed(own) && planned != Some(value) {
+            return Err(format!(
+                "--{name} and --{} set the same input, and only the first sets it to {}; omit one",
+                if own == "copies" { "replicas" } else { own },
+                figure(value)
+            ));
+        }
     }
     Ok(())
 }
 
-/// Decides whether the plan measures, and applies, warns of or refuses each run option.
-pub(super) fn apply(
-    args: &mut PlanArgs,
-    measured: &Measured,
-    stored: &StoredFlags,
-) -> Result<(), String> {
-    if args.store.local_retention.is_some_and(|local| local > args.retention) {
-        return Err("--local-retention exceeds --retention; set a shorter one".to_owned());
-    }
+fn apply_rack_awareness(args: &mut PlanArgs, stored: &StoredFlags) -> Result<(), String> {
     if args.run.rack_aware_partitioner && args.rack_aware_producers == Some(false) {
         if stored.is_set_now("rack-aware-producers") && is_typed("rack-aware-partitioner") {
             return Err(
@@ -224,36 +254,32 @@ pub(super) fn apply(
     if args.rack_aware_producers == Some(true) && !args.run.partitioner().is_sticky() {
         return Err("--rack-aware-producers needs records without keys and a sticky --partitioner; set it to false".to_owned());
     }
-    if args.run.rack_aware_partitioner && args.run.bootstrap_server.is_none() {
+    let is_external = args.validate && args.run.bootstrap_server.is_some();
+    if args.run.rack_aware_partitioner && !is_external {
         args.run.client_rack.get_or_insert_with(|| "zone-0".to_owned());
     }
-    args.run.check()?;
-    let currency = stored.0.iter().find_map(|flag| flag.strip_prefix("--currency="));
-    let has_prices = stored.0.iter().any(|flag| flag.starts_with("--price-"));
-    if let Some(old) = currency.filter(|old| has_prices && *old != args.currency) {
-        args.notes.push(format!(
-            "The stored prices are in {old}, and are not converted. Set each one again."
-        ));
-    }
-    let plans_rate = apply_rate(args);
-    let external = args.run.bootstrap_server.as_ref().map(|_| MEASURING[0]);
-    let cause = external.or(MEASURING.into_iter().find(|name| is_given(name)));
-    if let Some(name) = cause.filter(|_| args.from.is_none() && !args.validate && !args.measure) {
-        status!(
-            "loadgen: --{name} describes a run, so measurements follow the prediction; use --target-rate and --target-brokers to only predict"
-        );
-        args.measure = true;
+    Ok(())
+}
+
+/// Applies or refuses each run option.
+pub(super) fn apply(
+    args: &mut PlanArgs,
+    measured: &Measured,
+    stored: &StoredFlags,
+) -> Result<(), String> {
+    if args.store.local_retention.is_some_and(|local| local > args.retention) {
+        return Err("--local-retention exceeds --retention; set a shorter one".to_owned());
     }
     args.validate |= args.measure;
-    apply_what_if(args, measured, stored)?;
-    if plans_rate && is_typed("partitions") && args.target_partitions.is_none() {
-        args.target_partitions = Some(planned_partitions(&args.run));
-        args.has_measured_partitions = true;
+    check_load(&args.run)?;
+    apply_rack_awareness(args, stored)?;
+    apply_what_if(args, stored)?;
+    if !measured.runs.is_empty() {
+        args.target_record_size.get_or_insert(measured.shape.record_bytes);
+        args.read_fanout.get_or_insert(measured.shape.groups);
+        args.software.get_or_insert(measured.software());
     }
-    if args.validate {
-        return for_measuring(args, plans_rate);
-    }
-    warn_of_unused(args, measured);
-    let unused = ["max-rate", "warmup-runs"].into_iter().find(|name| is_given(name));
-    unused.map_or(Ok(()), |name| Err(format!("with --from, --{name} requires --validate")))
+    if args.validate { for_measuring(args) } else { for_calculating(args) }?;
+    args.run.check()?;
+    check_single(&args.run).map_err(|failure| failure.message)
 }

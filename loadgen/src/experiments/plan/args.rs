@@ -21,7 +21,7 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "PLAN.JSON", help_heading = "Target")]
     pub(super) from: Option<PathBuf>,
     /// Mean rate in records (50k) or uncompressed bytes (50MB) per second, or a forecast range
-    /// LOW..MIDDLE..HIGH. Without it, --rate sets the planned rate and also measures
+    /// LOW..MIDDLE..HIGH. --rate sets the same input
     #[arg(long, default_value = "100k", help_heading = "Target")]
     pub(super) target_rate: TargetRate,
     /// Ratio of the peak rate to the mean rate: a number, or LOW..MIDDLE..HIGH
@@ -129,14 +129,15 @@ pub(crate) struct PlanArgs {
     pub(super) calibrate: bool,
 
     /// Run one broker's share of the design three times, on embedded brokers or on
-    /// --bootstrap-server, and compare the measured resources with the plan
+    /// --bootstrap-server, and compare the measured resources with the plan. The exit code is 0 only
+    /// if the runs had the design's whole load and confirm it
     #[arg(long, help_heading = "Measurement")]
     pub(super) validate: bool,
-    /// Raise the load until the cluster misses the objective, and then validate. Without --from and
-    /// --validate, a flag of a run such as --bootstrap-server or --duration implies this
+    /// Raise the load until the cluster misses the objective, and then validate. On an external
+    /// cluster, this requires --max-rate
     #[arg(long, help_heading = "Measurement")]
     pub(super) measure: bool,
-    /// Highest rate to measure, in records per second
+    /// Highest rate of any run, in records per second. Runs below the planned load only calibrate the model
     #[arg(long, value_parser = records_per_s, value_name = "RATE", help_heading = "Measurement")]
     pub(super) max_rate: Option<f64>,
     /// Maximum number of runs that warm up an external cluster until its CPU per record is level
@@ -195,9 +196,6 @@ pub(crate) struct PlanArgs {
     /// Warnings about inputs that the plan did not apply, for its report.
     #[arg(skip)]
     pub(super) notes: Vec<String>,
-    /// Whether `target_partitions` is the `--partitions` of a measurement.
-    #[arg(skip)]
-    pub(super) has_measured_partitions: bool,
     #[command(flatten)]
     pub(super) store: StoreArgs,
     #[command(flatten)]

@@ -80,17 +80,6 @@ fn prepare(args: &mut PlanArgs) -> Result<Inputs, String> {
         refit(args, &mut evidence);
     }
     let offers = Offers::of(args)?;
-    let software = args.software.unwrap_or(Software::Weir);
-    let question = evidence.question(args, &offers, software);
-    let has_design =
-        |partitions| question.with(|q| q.workload.partitions = partitions).best().is_some();
-    if args.has_measured_partitions && !has_design(question.workload.partitions) && has_design(None)
-    {
-        let count = args.target_partitions.take().unwrap_or_default();
-        args.notes.push(format!(
-            "No design has only {count} partitions, so --partitions applies only to the runs."
-        ));
-    }
     Ok(Inputs { evidence, stored, offers })
 }
 

@@ -128,9 +128,12 @@ impl Production {
     /// Uses the production workload for each input that the user did not set for this plan.
     pub(super) fn apply(&self, args: &mut PlanArgs, evidence: &mut Evidence, stored: &StoredFlags) {
         let has_what_if = |name| !args.measure && is_given(name);
-        let keeps_size = stored.is_set_now("target-record-size") || has_what_if("record-size");
+        let keeps_rate = stored.is_set_now("target-rate") || has_what_if("rate");
+        let keeps_size = stored.is_set_now("target-record-size")
+            || has_what_if("record-size")
+            || has_what_if("payload-file");
         let keeps_fanout = stored.is_set_now("read-fanout") || has_what_if("groups");
-        if !stored.is_set_now("target-rate") {
+        if !keeps_rate {
             args.target_rate = TargetRate::Records(Estimate::exact(self.records_per_s));
         }
         if !stored.is_set_now("peak-factor") {
