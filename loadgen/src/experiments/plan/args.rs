@@ -186,8 +186,8 @@ pub(crate) struct PlanArgs {
     /// Price of one GB sent between zones, for sender and receiver together [default: 0.02]
     #[arg(long, value_name = "PRICE", value_parser = not_negative, help_heading = "Prices")]
     pub(super) price_cross_zone_gb: Option<f64>,
-    /// Currency of the prices. The shipped prices are in USD, so any other currency requires your
-    /// own
+    /// Currency of the prices, unless --instances states it. The shipped prices are in USD, so any
+    /// other currency requires your own
     #[arg(long, default_value = "USD", help_heading = "Prices")]
     pub(super) currency: String,
     /// Choose from the instance and volume types of this file instead of the shipped benches/instances.toml

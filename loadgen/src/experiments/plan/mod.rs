@@ -11,6 +11,9 @@ mod catalog;
 mod conclusion;
 mod conditions;
 mod counters;
+mod currency;
+#[cfg(test)]
+mod currency_tests;
 mod design;
 mod disk_writes;
 mod estimate;
@@ -71,7 +74,7 @@ fn prepare(args: &mut PlanArgs) -> Result<Inputs, String> {
         None => Default::default(),
     };
     args.notes.append(&mut evidence.upgrade_notes);
-    args.instances = args.instances.take().or(evidence.catalog.take());
+    currency::settle(args, &stored, evidence.catalog.take())?;
     if args.calibrate && !stored.is_set_now("software") {
         args.software = Some(Software::Kafka);
     }

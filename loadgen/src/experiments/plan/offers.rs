@@ -2,6 +2,7 @@
 
 use super::args::PlanArgs;
 use super::catalog::{Catalog, Instance, Limits, Volume};
+use super::currency::{SHIPPED, is_same};
 use super::usage::KAFKA_READ_BYTES;
 
 const CUSTOM: &str = "custom";
@@ -25,6 +26,24 @@ impl Hardware {
     pub(super) fn price_per_hour(&self, needed: Limits) -> f64 {
         let covering = covering_price(&self.priced_like, &self.instance, needed);
         self.instance.price_per_hour.max(covering.unwrap_or(0.0))
+    }
+
+    /// The entry of the user's price file from which the instance comes.
+    fn listed<'a>(&self, args: &'a PlanArgs) -> Option<&'a Instance> {
+        let mut listed = args.instances.iter().flat_map(|file| &file.instance);
+        listed.find(|one| with_node_limits((*one).clone(), args) == self.instance)
+    }
+
+    /// Whether the user has priced the instance. Any other price is in the shipped currency.
+    pub(super) fn has_given_instance_price(&self, args: &PlanArgs) -> bool {
+        args.price_core_hour.is_some() || self.listed(args).is_some()
+    }
+
+    /// Whether the user has priced the volume.
+    pub(super) fn has_given_volume_price(&self, args: &PlanArgs) -> bool {
+        args.price_disk_gb_month.is_some()
+            || args.instances.as_ref().is_some_and(|file| file.volume.contains(&self.volume))
+            || self.listed(args).is_some_and(|one| one.disk_gb.is_some())
     }
 }
 
@@ -170,11 +189,10 @@ fn catalog(args: &PlanArgs) -> Catalog {
             (one.source, one.read_on) = ("--price-core-hour".to_owned(), String::new());
         }
     }
-    shipped.currency.clone_from(&args.currency);
     let mut catalog = args.instances.clone().unwrap_or_else(|| shipped.clone());
     if args.price_disk_gb_month.is_some() {
         catalog.volume.clear();
-    } else if catalog.volume.is_empty() && catalog.currency.eq_ignore_ascii_case("USD") {
+    } else if catalog.volume.is_empty() {
         catalog.volume = shipped.volume;
     }
     if !catalog.volume.iter().any(|volume| can_have_disk(volume, args)) {
@@ -207,10 +225,41 @@ fn combinations(catalog: &Catalog, args: &PlanArgs) -> Vec<Hardware> {
     all
 }
 
+/// Requires the prices that a plan in another currency than the shipped one needs. Returns a warning
+/// if it must do without an object store.
+fn check_own_prices(args: &PlanArgs, hardware: &[Hardware]) -> Result<Vec<String>, String> {
+    let store = &args.store;
+    let tiers = store.local_retention.is_some() || args.tiering == Some(true);
+    let uses_store = tiers || args.bucket_replication == Some(true);
+    let all_have =
+        |has: fn(&Hardware, &PlanArgs) -> bool| hardware.iter().all(|one| has(one, args));
+    // Each flag, whether its price is known or needless, and whether the plan depends on it.
+    let prices = [
+        ("--price-core-hour", all_have(Hardware::has_given_instance_price), true),
+        ("--price-disk-gb-month", all_have(Hardware::has_given_volume_price), true),
+        ("--price-cross-zone-gb", args.price_cross_zone_gb.is_some() || args.zones == 1, true),
+        ("--price-store-gb-month", store.price_store_gb_month.is_some(), tiers),
+        ("--price-million-puts", store.price_million_puts.is_some(), uses_store),
+        ("--price-million-gets", store.price_million_gets.is_some(), uses_store),
+    ];
+    let [required, optional] = [true, false].map(|is_required| {
+        let missing = prices.iter().filter(|one| !one.1 && one.2 == is_required);
+        missing.map(|one| one.0).collect::<Vec<_>>().join(", ")
+    });
+    let currency = &args.currency;
+    if !required.is_empty() {
+        return Err(format!(
+            "--currency {currency} lacks prices, because the shipped ones are in {SHIPPED}; set \
+             {required}. A file of --instances can price instances and volumes instead"
+        ));
+    }
+    let warning = format!("To consider an object store, the plan needs {optional} in {currency}.");
+    Ok(Vec::from_iter((!optional.is_empty()).then_some(warning)))
+}
+
 impl Offers {
     pub(super) fn of(args: &PlanArgs) -> Result<Self, String> {
-        let (catalog, store) = (catalog(args), &args.store);
-        let (hardware, currency) = (combinations(&catalog, args), catalog.currency);
+        let (hardware, store) = (combinations(&catalog(args), args), &args.store);
         if !hardware.iter().any(|one| one.is_selected) {
             let pair = |one: &Hardware| format!("{} with {}", one.instance.name, one.volume.name);
             return Err(format!(
@@ -219,40 +268,17 @@ impl Offers {
                 hardware.iter().map(pair).collect::<Vec<_>>().join(", ")
             ));
         }
-        let usd = |price: f64| currency.eq_ignore_ascii_case("USD").then_some(price);
-        let lacks = |flags: &str| {
-            format!("--currency {currency} requires {flags}, because the shipped prices are in USD")
-        };
-        let is_priced = args.price_core_hour.and(args.price_disk_gb_month).or(usd(0.0));
-        if is_priced.is_none() && args.instances.is_none() {
-            return Err(lacks("--price-core-hour and --price-disk-gb-month, or --instances"));
-        }
-        let cross_zone =
-            args.price_cross_zone_gb.or(usd(0.02)).or((args.zones == 1).then_some(0.0));
-        let cross_zone_gb = cross_zone.ok_or_else(|| lacks("--price-cross-zone-gb"))?;
-        let store_gb_month = store.price_store_gb_month.or(usd(0.023));
-        let requests =
-            store.price_million_puts.or(usd(5.0)).zip(store.price_million_gets.or(usd(0.4)));
-        let mut warnings = Vec::new();
-        if store_gb_month.and(requests).is_none() {
-            let why =
-                lacks("--price-store-gb-month, --price-million-puts and --price-million-gets");
-            let wants_bucket = args.bucket_replication == Some(true) && requests.is_none();
-            if store.local_retention.is_some() || args.tiering == Some(true) || wants_bucket {
-                return Err(why);
-            }
-            warnings.push(format!("For an object store in this currency, {why}."));
-        }
-        if args.currency != "USD" && !args.currency.eq_ignore_ascii_case(&currency) {
-            let why =
-                format!("--instances has prices in {currency}, which differs from --currency");
-            if args.zones > 1 {
-                return Err(why);
-            }
-            warnings.push(why + ". The plan converts no price.");
-        }
+        let is_shipped = is_same(&args.currency, SHIPPED);
+        let warnings = if is_shipped { Vec::new() } else { check_own_prices(args, &hardware)? };
+        let shipped = |price: f64| is_shipped.then_some(price);
+        let cross_zone_gb = args.price_cross_zone_gb.or(shipped(0.02)).unwrap_or(0.0);
+        let store_gb_month = store.price_store_gb_month.or(shipped(0.023));
+        let requests = store
+            .price_million_puts
+            .or(shipped(5.0))
+            .zip(store.price_million_gets.or(shipped(0.4)));
         Ok(Self {
-            currency,
+            currency: args.currency.clone(),
             hardware,
             cross_zone_gb,
             store_gb_month,
@@ -292,7 +318,7 @@ impl Offers {
         let types =
             Catalog::shipped().instance.into_iter().filter(|one| one.name.starts_with("m7g."));
         Self {
-            currency: "USD".to_owned(),
+            currency: SHIPPED.to_owned(),
             hardware: types.map(hardware).collect(),
             cross_zone_gb: 0.02,
             store_gb_month: Some(0.06),

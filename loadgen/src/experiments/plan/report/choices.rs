@@ -3,6 +3,7 @@
 use crate::experiments::plan::args::PlanArgs;
 use crate::experiments::plan::conclusion::Conclusion;
 use crate::experiments::plan::conditions::Software;
+use crate::experiments::plan::currency::is_same;
 use crate::experiments::plan::design::{Design, Fixed, Question};
 use crate::experiments::plan::evidence::Evidence;
 use crate::experiments::plan::format::{figure, quantity};
@@ -199,7 +200,7 @@ impl<'p> Plan<'p> {
         let own = design.question;
         let other = evidence.question(args, own.offers, design.software().other());
         let kafka = if design.software() == Software::Kafka { own } else { other };
-        let msk = own.offers.currency.eq_ignore_ascii_case("USD").then(|| on_msk(kafka));
+        let msk = is_same(&own.offers.currency, &MSK.currency).then(|| on_msk(kafka));
         let questions: Vec<_> = [own, other].into_iter().chain(msk).collect();
         let Fixed { bends_rules, rack_aware_producers, .. } = own.fixed;
         let free =

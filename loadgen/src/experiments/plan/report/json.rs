@@ -16,17 +16,18 @@ use crate::redaction;
 use crate::run::environment;
 use serde_json::{Value, json};
 
-fn item(plan: &Plan<'_>, item: &Item) -> Value {
-    let (args, own_file) = (plan.args, plan.args.instances.as_ref().map(|_| item.price));
-    let given = match item.name {
-        "brokers" => args.price_core_hour.or(own_file),
-        "object storage" => args.store.price_store_gb_month,
-        name if name.starts_with("disk") => args.price_disk_gb_month.or(own_file),
-        name if name.starts_with("PUT") => args.store.price_million_puts,
-        name if name.starts_with("GET") => args.store.price_million_gets,
-        _ => args.price_cross_zone_gb,
+fn item(plan: &Plan<'_>, design: &Design<'_>, item: &Item) -> Value {
+    let (args, hardware) = (plan.args, design.hardware);
+    let is_given = match item.name {
+        _ if design.question.offers.is_msk => false,
+        "brokers" => hardware.has_given_instance_price(args),
+        "object storage" => args.store.price_store_gb_month.is_some(),
+        name if name.starts_with("disk") => hardware.has_given_volume_price(args),
+        name if name.starts_with("PUT") => args.store.price_million_puts.is_some(),
+        name if name.starts_with("GET") => args.store.price_million_gets.is_some(),
+        _ => args.price_cross_zone_gb.is_some(),
     };
-    json!({ "item": item.name, "per_month": item.per_month(), "calculation": item.calculation(), "is_assumed": given.is_none() })
+    json!({ "item": item.name, "per_month": item.per_month(), "calculation": item.calculation(), "is_assumed": !is_given })
 }
 
 fn design(plan: &Plan<'_>, design: &Design<'_>) -> Value {
@@ -43,7 +44,7 @@ fn design(plan: &Plan<'_>, design: &Design<'_>) -> Value {
         .bill()
         .into_iter()
         .filter(|one| workload.zones > 1.0 || !one.name.starts_with("cross-zone"));
-    let items: Vec<Value> = items.map(|one| item(plan, &one)).collect();
+    let items: Vec<Value> = items.map(|one| item(plan, design, &one)).collect();
     let settings = design.settings(&plan.args.run).into_iter();
     let settings = settings
         .flat_map(|(place, lines)| lines.into_iter().map(move |line| format!("{place}: {line}")));
@@ -88,7 +89,7 @@ fn bucket_replication(plan: &Plan<'_>, best: &Design<'_>) -> Option<Value> {
         "recommended": layout.bucket_replication, "per_month": bucket.per_month(),
         "direct_replication_per_month": replication.per_month(),
         "requests_per_month": items.iter().map(Item::per_month).sum::<f64>(),
-        "items": items.map(|one| item(plan, &one)), "puts_per_s": puts, "gets_per_s": gets,
+        "items": items.map(|one| item(plan, best, &one)), "puts_per_s": puts, "gets_per_s": gets,
         "end_to_end_p99_ms": bucket.p99_ms,
     }))
 }

@@ -4,6 +4,7 @@ use super::choices::{AtObjective, Plan};
 use super::section::Section;
 use crate::experiments::plan::catalog::Instance;
 use crate::experiments::plan::conditions::Software;
+use crate::experiments::plan::currency::{SHIPPED, is_same};
 use crate::experiments::plan::design::{Design, Need};
 use crate::experiments::plan::evidence::Comparison;
 use crate::experiments::plan::format::{duration, figure};
@@ -261,12 +262,9 @@ pub(super) fn prices(plan: &Plan<'_>) -> Section {
         ("PUT requests", args.store.price_million_puts, s3),
         ("GET requests", args.store.price_million_gets, s3),
     ] {
-        rows.push(
-            given
-                .map_or([name, "2026-12-31", source], |_| [name, "", "the command line"])
-                .map(str::to_owned)
-                .into(),
-        );
+        let shipped = is_same(&args.currency, SHIPPED).then_some([name, "2026-12-31", source]);
+        let row = given.map(|_| [name, "", "the command line"]).or(shipped);
+        rows.extend(row.map(|row| row.map(str::to_owned).into()));
     }
     let lead = "The prices are not a quote. The bill omits discounts, dedicated controllers, boot volumes and monitoring, and takes traffic to the object store to be free. It counts a GB as 10^9 bytes, so AWS charges about 7% less for storage and traffic.";
     Section::new("Prices", lead, &["price", "read on", "source"], rows).with_prose()
