@@ -182,6 +182,8 @@ impl Evidence {
                 brokers: f64::from(measured.cluster.brokers),
                 partitions: fleet.partitions,
                 producers: fleet.producers,
+                fills_by_compressed_size: clients.fills_by_compressed_size
+                    && !measured.has_uncompressed_batch_size,
                 ..clients
             };
             load.even_usage(&shipped, &Conditions::local(shipped.software))

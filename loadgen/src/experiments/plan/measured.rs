@@ -196,6 +196,8 @@ pub(super) struct Measured {
     pub(super) production_warnings: Vec<String>,
     /// The run options of the measurement.
     pub(super) options: Value,
+    /// Whether `--batch-size` counted uncompressed bytes in these stored runs.
+    pub(super) has_uncompressed_batch_size: bool,
     /// Whether these runs contradicted the plan that they were measured for.
     pub(super) failed_validation: bool,
 }

@@ -16,6 +16,8 @@ const FETCH_WAIT_S: f64 = 0.5;
 const HELD_SHARE: f64 = 0.45;
 /// The part of Weir's fetch linger that takes effect, because a fetch lingers only while that pays.
 const LINGERED_SHARE: f64 = 0.25;
+/// A producer expects compressed records to be this factor larger than its last batches suggest.
+const COMPRESSION_MARGIN: f64 = 1.05;
 
 /// A steady load on a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -33,7 +35,8 @@ pub(super) struct Load {
     pub(super) consumers: f64,
     pub(super) linger_s: f64,
     pub(super) batch_bytes: f64,
-    /// Whether `batch_bytes` limits the compressed size of a batch.
+    /// Whether `batch_bytes` limits the compressed size of a batch, as it does with any codec. Stored
+    /// runs may have filled their batches by the uncompressed size.
     pub(super) fills_by_compressed_size: bool,
     /// Whether a producer fills one partition's batch at a time, as it does without keys.
     pub(super) is_sticky: bool,
@@ -132,8 +135,13 @@ impl Load {
     }
 
     pub(super) fn records_per_full_batch(&self) -> f64 {
-        let ratio = if self.fills_by_compressed_size { self.compressed } else { 1.0 };
-        ((self.batch_bytes - BATCH_HEADER_BYTES) / (self.record_bytes * ratio)).floor().max(1.0)
+        let ratio = match self.fills_by_compressed_size {
+            true => self.compressed * COMPRESSION_MARGIN,
+            false => 1.0,
+        };
+        // The record that is being added counts as incompressible.
+        let room = self.batch_bytes - BATCH_HEADER_BYTES - self.record_bytes;
+        1.0 + (room / (self.record_bytes * ratio)).floor().max(0.0)
     }
 
     /// The shortest time between two fetches of a follower.
@@ -279,4 +287,15 @@ impl Load {
             ..sent
         }
     }
+}
+
+#[test]
+fn batch_size_counts_compressed_bytes_with_the_margin_of_the_java_producer() {
+    let records = |flags: &str| {
+        let args = super::args::tests::parsed(flags);
+        super::workload::Workload::of(&args, Some(0.25)).mean.records_per_full_batch()
+    };
+    assert_eq!(records("--record-size 991"), 16.0);
+    assert_eq!(records("--record-size 991 --compression-type zstd"), 59.0);
+    assert_eq!(records("--record-size 20000 --compression-type zstd"), 1.0);
 }

@@ -81,7 +81,7 @@ impl Workload {
             consumers: f64::from(args.consumer_parallelism.unwrap_or(args.zones)),
             linger_s: run.linger_ms / 1e3,
             batch_bytes: f64::from(run.batch_size),
-            fills_by_compressed_size: run.fills_by_compressed_size(),
+            fills_by_compressed_size: run.compression_type != Compression::None,
             is_sticky: run.partitioner().is_sticky(),
             ..Load::default().sent_by(run)
         };

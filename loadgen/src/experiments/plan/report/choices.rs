@@ -133,15 +133,17 @@ fn assumptions<'p>(args: &PlanArgs, design: &Design<'p>) -> Vec<Assumption<'p>> 
     let large = (own.0.max(LARGE_BATCHING.0), own.1.max(LARGE_BATCHING.1));
     let large = (own != large).then(|| batched(&format!("with {}", text(large)), large));
     all.push(one(&format!("{user} {}", text(own)), default.into_iter().chain(large).collect()));
+    let compressed = |name: &str, to: f64| {
+        best(name, &|q| {
+            (q.workload.mean.compressed, q.workload.mean.fills_by_compressed_size) = (to, to < 1.0);
+        })
+    };
     all.push(match mean.compressed < 1.0 {
         true => one(
             &format!("Records compress to {:.0}%", 100.0 * mean.compressed),
-            vec![best("uncompressed", &|q| q.workload.mean.compressed = 1.0)],
+            vec![compressed("uncompressed", 1.0)],
         ),
-        false => one(
-            "Records are not compressed",
-            vec![best("at half their size", &|q| q.workload.mean.compressed = 0.5)],
-        ),
+        false => one("Records are not compressed", vec![compressed("at half their size", 0.5)]),
     });
     if design.layout.rack_aware_producers && question.workload.zones > 1.0 {
         let other = best("with other clients", &|q| q.fixed.rack_aware_producers = Some(false));
