@@ -135,6 +135,21 @@ fn comparison_names_where_weir_costs_less_and_where_it_costs_more() {
     let text = plan.json["comparison"].as_str().unwrap();
     let (less, more) = text.split_once("Weir costs more").unwrap();
     assert!(less.contains("cross-zone replication (-") && more.contains("requests (+"), "{text}");
+    let saved = plan.number("/peer/per_month").round() - plan.number("/cost/per_month").round();
+    assert!(
+        text.replace(',', "").contains(&format!("In total Weir costs {saved} USD (")),
+        "{text}"
+    );
+    assert!(text.contains("%) less than Kafka"), "{text}");
+}
+
+#[test]
+fn summary_gives_the_limiting_resource_the_margin_of_the_table() {
+    let plan = Plan::of("--target-rate 100000 --partitions 12");
+    let mut needs = plan.json["needs"].as_array().unwrap().iter();
+    let need = needs.find(|need| need["resource"] == plan.json["binding"]).unwrap();
+    let text = format!("with a margin of {:.1}×", need["margin"].as_f64().unwrap());
+    assert!(plan.markdown.contains(&text), "{text}: {}", plan.markdown);
 }
 
 #[test]

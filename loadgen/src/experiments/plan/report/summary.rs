@@ -76,6 +76,21 @@ impl AtObjective<'_> {
     }
 }
 
+fn total_difference(weir: &Design<'_>, kafka: &Design<'_>) -> String {
+    let (base, currency) = (kafka.per_month().round(), &weir.question.offers.currency);
+    let excess = weir.per_month().round() - base;
+    if excess == 0.0 {
+        return "In total, Weir costs the same as Kafka.".to_owned();
+    }
+    let share = (base > 0.0).then(|| format!(" ({:.1}%)", 100.0 * excess.abs() / base));
+    format!(
+        "In total, Weir costs {} {currency}{} {} than Kafka a month.",
+        thousands(excess.abs()),
+        share.unwrap_or_default(),
+        if excess > 0.0 { "more" } else { "less" }
+    )
+}
+
 impl Plan<'_> {
     pub(super) fn title(&self) -> String {
         format!("Capacity plan for {}", self.design.software().name())
@@ -123,17 +138,26 @@ impl Plan<'_> {
         )
     }
 
+    /// Names the limiting resource with the margin that the table of margins has for it.
     fn limit(&self) -> String {
         let (design, need) = (&self.design, self.design.limit());
         let workload = &design.question.workload;
-        format!(
-            "The limiting resource is {}, at {:.0}% of what such a broker may use{}, at the peak with {} \
-             down{}. CPU use could be {:.1} times higher.",
+        let mut text = format!(
+            "The limiting resource is {}, with a margin of {:.1}× at the peak with {} down{}.",
             need.resource.name(),
-            100.0 * need.used / need.ceiling,
-            if need.ceiling > need.usable { " with the best disk that it can have" } else { "" },
+            need.margin(),
             quantity(design.layout.brokers - workload.survivors(design.layout.brokers), "broker"),
             if workload.loses_a_zone() { ", which covers a lost zone" } else { "" },
+        );
+        let best = need.ceiling / need.used;
+        if best >= need.margin() + 0.1 {
+            text += &format!(" The best disk for such a broker would raise that to {best:.1}×.");
+        }
+        if design.needs.iter().any(|other| other.margin() < need.margin() - 0.01) {
+            text += " Resources with a lower margin are sized to fit, and can grow.";
+        }
+        text + &format!(
+            " CPU use could be {:.1} times higher.",
             design.need(Resource::Cpu).margin()
         )
     }
@@ -168,9 +192,10 @@ impl Plan<'_> {
             _ => "",
         };
         format!(
-            "{name} costs {}: {}.{less}{more}{durability}{}",
+            "{name} costs {}: {}. {}{less}{more}{durability}{}",
             peer.price_text(),
             peer.text(),
+            total_difference(weir, kafka),
             self.msk_text()
         )
     }
