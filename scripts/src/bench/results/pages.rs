@@ -14,8 +14,9 @@ latency and peak throughput do. Each page names its command, commit and machine.
 and [index.html](index.html) shows all results on one page.
 ";
 const PLANS: &str = "Each plan has the best design under [the same rules](../docs/loadgen/capacity-planning.md), with its cost per month. Runs on three
-brokers validated every Weir and Kafka design at a fraction of its peak, and Kafka ran without its tiering plug-in. Each `report.md` starts with that
-fraction and with the plan's warnings. Weir's tiered storage, on which the large plan's saving depends, is unverified with a cloud object store.
+brokers validated only the small plan, at its own peak. The other plans ran at a fraction of their peak, which only calibrates the model, even where a stored
+report says validated. Kafka ran without its tiering plug-in. Each `report.md` starts with that fraction and with the plan's warnings, and names the runs that missed.
+Weir's tiered storage, on which the large plan's saving depends, is unverified with a cloud object store.
 
 The first plan is the README's load in one zone. The others are in three zones, with
 `linger.ms=50` (100 for replication through the bucket) and batches of up to 1 MB. The brokers and loadgen shared one machine, so the

@@ -1,4 +1,4 @@
-//! Plans four workloads, and validates each one's Weir design and Kafka design on three nodes.
+//! Plans four workloads, and measures each one's Weir design and Kafka design on three nodes.
 
 use crate::bench::deployment::{Deployment, Software};
 use crate::bench::results::store::Store;
@@ -74,7 +74,7 @@ pub(crate) fn run(store: &Store) -> Done {
         let plan = store.loadgen(&flags, &format!("results/plan-{size}"), "plan.json")?;
         let page = format!(
             "Weir needs {} {}\n\nThe plan is in [report.md](report.md) and [report.html](report.html). \
-             The first command validates Weir, and the second validates three warmed-up nodes of {}.\n\n\
+             The first command measures Weir, and the second measures three warmed-up nodes of {}.\n\n\
              ```sh\nloadgen {} --output weir\nloadgen {}\n```",
             described(&plan, "recommended"),
             text(&plan["comparison"]),
@@ -87,7 +87,7 @@ pub(crate) fn run(store: &Store) -> Done {
     Ok(())
 }
 
-/// The table of the stored plans. A plan whose Weir or Kafka design is not validated is an error.
+/// The table of the stored plans. The runs must validate or calibrate each Weir and Kafka design.
 pub(crate) fn table(results: &Path) -> Result<String, String> {
     let mut table =
         "| Plan | Inputs | Weir | Apache Kafka | Amazon MSK |\n|---|---|---|---|---|".to_owned();
@@ -95,9 +95,10 @@ pub(crate) fn table(results: &Path) -> Result<String, String> {
         let json = steps::read(&results.join(format!("plan-{size}/plan.json")))?;
         let plan: Value =
             serde_json::from_str(&json).map_err(|why| format!("plan-{size}: {why}"))?;
-        if ["recommended", "peer"].iter().any(|name| plan[name]["validated"] != true) {
+        let agrees = |one: &Value| one["validated"] == true || one["proof"] == "calibrated";
+        if !agrees(&plan["recommended"]) || !agrees(&plan["peer"]) {
             return Err(format!(
-                "plan-{size} is not validated; run `cargo xtask results plans --plan {size}`"
+                "plan-{size} is not calibrated; run `cargo xtask results plans --plan {size}`"
             ));
         }
         let designs = ["recommended", "peer", "msk"].map(|name| {
