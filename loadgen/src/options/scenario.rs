@@ -114,7 +114,7 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
     if command.get_name() == "plan"
         && let Some(path) = files_of(&args, "--from").pop()
     {
-        files.push((format!("--from {path}"), stored_plan::flags(Path::new(&path))?));
+        files.insert(0, (format!("--from {path}"), stored_plan::flags(Path::new(&path))?));
     }
     // Insert after the program name and subcommand, before the first flag.
     let is_flag = |arg: &OsString| matches!(arg.as_encoded_bytes(), [b'-', b'-' | b'b', ..]);

@@ -360,6 +360,9 @@ fn a_scenario_sets_the_planned_rate_and_partitions_and_a_flag_overrides_it() {
     let inputs = ["/target/rate/mid", "/partitions", "/target/read_fanout"];
     assert_eq!((plan.code, inputs.map(|one| plan.number(one))), (0, [5000.0, 12.0, 3.0]));
     assert!(plan.warns("settings of the file: duration."), "{}", plan.stdout);
+    std::fs::write(&path, "retention = '2h'").unwrap();
+    let again = Plan::of_json(&plan.json, &format!("--scenario {}", path.display()));
+    assert_eq!(again.number("/target/retention_s"), 7200.0);
 }
 
 #[test]
