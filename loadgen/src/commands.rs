@@ -95,7 +95,7 @@ pub(crate) async fn run(cli: Cli, session: Session) -> Result<Ending, Failure> {
         Some(Command::Compare(args)) => Box::pin(compare::run(args, session)).await,
         Some(Command::Mix(args)) => Box::pin(mix::run(args, session)).await,
         Some(Command::Durability(args)) => Box::pin(durability::run(args, session)).await,
-        Some(Command::Plan(args)) => Box::pin(plan::run(*args, session)).await.map(Ending::from),
+        Some(Command::Plan(args)) => Box::pin(plan::run(*args, session)).await,
         Some(Command::Selftest(args)) => {
             Box::pin(selftest::run(args, session)).await.map(Ending::from)
         }

@@ -294,11 +294,6 @@ fn note(name: &str, why: &str) {
     warn(format!("--{name} from a file cannot be applied, and the run continues: {why}"));
 }
 
-/// Warns of a flag that has no effect.
-pub(crate) fn ignored(name: &str, why: &str) {
-    warn(format!("--{name} has no effect, and the run continues: {why}"));
-}
-
 /// Refuses an option that the command does not apply if it is a flag, and warns if a file sets it
 /// to a value other than its default.
 pub(crate) fn unused(base: &Args, name: &str, why: &str) -> Result<(), Failure> {

@@ -142,6 +142,7 @@ fn command_that_cannot_start_replaces_an_older_junit_file_with_its_error() {
         ("sweep --vary acks=1,all", Some("&lt;taken&gt;")),
         ("search --assert e2e.p50<=5s", Some("&lt;taken&gt;")),
         ("durability", Some("&lt;taken&gt;")),
+        ("plan", Some("&lt;taken&gt;")),
         ("--partitons 3", Some("--partitons")),
         ("compare", Some("required")),
         ("--scenario gate.toml", Some("--rate")),

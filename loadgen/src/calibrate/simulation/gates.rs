@@ -124,6 +124,26 @@ fn outputs_of_a_run_agree_on_a_pass_a_failure_and_an_inconclusive_result() {
     check(1, COMMANDS[0], Defect::SlowConsumers, &[]);
 }
 
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn outputs_of_a_plan_agree_and_only_a_plan_without_runs_passes_on_a_remote_cluster() {
+    let plan = "plan --target-rate 50 --peak-factor 1 --replicas 1 --failures 0 --target-brokers 1 \
+                --tiering=false --record-size 100 --objective 500ms --target-partitions 1 --junit OUT/junit.xml";
+    let runs =
+        format!("--validate -b {} --warmup-runs 0 --warmup 1s --duration 3s --quiet", server(0));
+    for (flags, cluster, expected) in [
+        ("", plain_cluster(), "pass"),
+        (&*runs, Cluster { denied: READ_AND_WRITE, ..plain_cluster() }, "inconclusive"),
+        (&runs, Cluster { round_trip: 1.0, ..plain_cluster() }, "failure"),
+        (&runs, Cluster { batch_fault: Some(BatchFault::Lose), ..plain_cluster() }, "failure"),
+    ] {
+        // The runs of a plan set topic settings, so they create their topics.
+        let cluster = Cluster { has_zookeeper: true, ..cluster };
+        let ended = simulate_line(1, &format!("{plan} {flags}"), &Scenario::plain(), &[cluster]);
+        assert_eq!(agreed_gate(&ended, "plan.json"), expected, "{}", ended.text("report.md"));
+    }
+}
+
 fn compare(flags: &str, b: Cluster) -> (i32, String) {
     let [first, second] = [0, 1].map(server);
     let line = format!(

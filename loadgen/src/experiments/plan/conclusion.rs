@@ -8,13 +8,7 @@ use super::evidence::Evidence;
 use super::runner::NamedRun;
 use super::standing::{Proof, Standing};
 use crate::exit::ExitStatus;
-
-/// The exit status of a plan, and one sentence with its reason.
-#[derive(Clone, Debug)]
-pub(super) struct Conclusion {
-    pub(super) status: ExitStatus,
-    pub(super) reason: String,
-}
+use crate::verdict::gate::Verdict;
 
 /// What this command has measured.
 pub(super) struct Measurement {
@@ -23,48 +17,43 @@ pub(super) struct Measurement {
     pub(super) runs: Vec<NamedRun>,
 }
 
-impl Conclusion {
-    /// The conclusion of the prediction that precedes the measurements.
-    pub(super) fn before_runs() -> Self {
-        let reason = "The measurements of this plan have not finished.".to_owned();
-        Self { status: ExitStatus::Inconclusive, reason }
-    }
+/// The verdict of the prediction that precedes the measurements.
+pub(super) fn before_runs() -> Verdict {
+    Verdict::new(ExitStatus::Inconclusive, "The measurements of this plan have not finished.")
+}
 
-    /// Runs that contradict either design fail the plan, even if they are stored ones. A plan that
-    /// measures succeeds only if the recommended design and the measured one are both validated.
-    pub(super) fn of(
-        args: &PlanArgs,
-        evidence: &Evidence,
-        design: &Design<'_>,
-        measurement: Option<&Measurement>,
-    ) -> Self {
-        let mut runs = measurement.into_iter().flat_map(|all| &all.runs);
-        if let Some((run, _)) = runs.find(|(_, result)| result.has_failed_verification()) {
-            let reason = format!("Run {run} lost, duplicated, reordered or corrupted records.");
-            return Self { status: ExitStatus::RecordsLostOrRepeated, reason };
-        }
-        let other = design.software().other();
-        let peer = evidence.question(args, design.question.offers, other).best();
-        let own = evidence.standing(args, design);
-        let peer = peer.map_or_else(|| without_design(other), |one| evidence.standing(args, &one));
-        let with = |status, one: &Standing| Self { status, reason: one.sentence.clone() };
-        for (proof, status) in [
-            (Proof::RecordsLost, ExitStatus::RecordsLostOrRepeated),
-            (Proof::Contradicted, ExitStatus::Invalid),
-        ] {
-            if let Some(failed) = [&own, &peer].into_iter().find(|one| one.proof == proof) {
-                return with(status, failed);
-            }
-        }
-        let Some(measurement) = measurement else {
-            let reason = "The plan was calculated without a run.".to_owned();
-            return Self { status: ExitStatus::Success, reason };
-        };
-        let measured = if measurement.software == other { &peer } else { &own };
-        match [measured, &own].into_iter().find(|one| one.proof != Proof::Validated) {
-            Some(unproven) => with(ExitStatus::Inconclusive, unproven),
-            None => with(ExitStatus::Success, measured),
-        }
+/// Runs that contradict either design fail the plan, even if they are stored ones. A plan that
+/// measures succeeds only if the recommended design and the measured one are both validated.
+pub(super) fn of(
+    args: &PlanArgs,
+    evidence: &Evidence,
+    design: &Design<'_>,
+    measurement: Option<&Measurement>,
+) -> Verdict {
+    let mut runs = measurement.into_iter().flat_map(|all| &all.runs);
+    if let Some((run, _)) = runs.find(|(_, result)| result.has_failed_verification()) {
+        let reason = format!("Run {run} lost, duplicated, reordered or corrupted records.");
+        return Verdict::new(ExitStatus::RecordsLostOrRepeated, reason);
+    }
+    let other = design.software().other();
+    let peer = evidence.question(args, design.question.offers, other).best();
+    let own = evidence.standing(args, design);
+    let peer = peer.map_or_else(|| without_design(other), |one| evidence.standing(args, &one));
+    let with = |status, one: &Standing| Verdict::new(status, &one.sentence);
+    let proving = |proof| [&own, &peer].into_iter().find(|one| one.proof == proof);
+    if let Some(failed) = proving(Proof::RecordsLost) {
+        return with(ExitStatus::RecordsLostOrRepeated, failed);
+    } else if let Some(failed) = proving(Proof::Contradicted) {
+        return Verdict::shortfall(&failed.sentence);
+    }
+    let Some(measurement) = measurement else {
+        let reason = "The plan was calculated without a run.";
+        return Verdict::new(ExitStatus::Success, reason);
+    };
+    let measured = if measurement.software == other { &peer } else { &own };
+    match [measured, &own].into_iter().find(|one| one.proof != Proof::Validated) {
+        Some(unproven) => with(ExitStatus::Inconclusive, unproven),
+        None => with(ExitStatus::Success, measured),
     }
 }
 
@@ -104,8 +93,7 @@ mod tests {
         };
         change(&mut found);
         evidence.validation.insert(Software::Weir, found);
-        [Some(measurement), None]
-            .map(|one| Conclusion::of(&args, &evidence, &design, one).status as i32)
+        [Some(measurement), None].map(|one| of(&args, &evidence, &design, one).status() as i32)
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! `traffic`, `disk_writes` and `usage` predict what a broker uses, `design` sizes a candidate, `bill` prices it and `search`
 //! picks the winner, all without I/O. `survey` and `validation` measure a cluster on request,
-//! `standing` decides what their runs prove about a design, and `conclusion` gives the exit status.
+//! `standing` decides what their runs prove about a design, and `conclusion` gives the verdict.
 
 mod applicability;
 mod args;
@@ -43,11 +43,12 @@ mod workload;
 
 use crate::exit::{ExitStatus, Failure};
 use crate::options::stored_plan;
+use crate::report::ending::Ending;
 use crate::report::output::Output;
 use crate::session::Session;
 use applicability::StoredFlags;
 pub(crate) use args::PlanArgs;
-use conclusion::{Conclusion, Measurement};
+use conclusion::Measurement;
 use conditions::Software;
 use evidence::{Evidence, MODEL_VERSION};
 use format::{duration, quantity};
@@ -112,13 +113,13 @@ fn show_prediction(
     production.inspect(|production| production.apply(&mut args, &mut evidence, &inputs.stored));
     let design = evidence.question(&args, &inputs.offers, software).best();
     if let Some(design) = design {
-        report::write_prediction(&args, &evidence, design, &Conclusion::before_runs(), output)?;
+        report::write_prediction(&args, &evidence, design, &conclusion::before_runs(), output)?;
     }
     let workload = Workload::of(&args, None);
     Ok(workload.mean.records_per_s * workload.peak_factor)
 }
 
-pub(crate) async fn run(mut args: PlanArgs, session: Session) -> Result<ExitStatus, Failure> {
+pub(crate) async fn run(mut args: PlanArgs, session: Session) -> Result<Ending, Failure> {
     let inputs = prepare(&mut args).map_err(Failure::usage)?;
     // Query Prometheus before measuring, so that a wrong label selector fails early.
     let production = production::query(&args, clock::unix_ms() / 1000).await;
@@ -135,7 +136,7 @@ async fn plan(
     production: Option<Production>,
     session: &Session,
     output: &Output,
-) -> Result<ExitStatus, Failure> {
+) -> Result<Ending, Failure> {
     let runner = if args.validate { Some(Runner::new(args, session, output).await?) } else { None };
     if let Some(runner) = &runner {
         args.software.get_or_insert(runner.software);
@@ -171,9 +172,10 @@ async fn plan(
         let mut runs = measurement.iter().flat_map(|all| &all.runs);
         return Err(failure.after_runs(runs.any(|(_, result)| result.has_failed_verification())));
     };
-    let conclusion = Conclusion::of(args, &evidence, &design, measurement.as_ref());
-    report::write(args, &evidence, design, &conclusion, output)?;
-    Ok(conclusion.status)
+    let verdict = conclusion::of(args, &evidence, &design, measurement.as_ref());
+    report::write(args, &evidence, design, &verdict, output)?;
+    let runs = measurement.iter().flat_map(|all| &all.runs);
+    Ok(Ending::of(verdict, runs.map(|(name, result)| (name.clone(), &**result))))
 }
 
 /// Checks the options and describes the runs of a plan, for `--dry-run`.

@@ -1,7 +1,6 @@
 //! The winning design, and the designs that the reports show beside it.
 
 use crate::experiments::plan::args::PlanArgs;
-use crate::experiments::plan::conclusion::Conclusion;
 use crate::experiments::plan::conditions::Software;
 use crate::experiments::plan::currency::is_same;
 use crate::experiments::plan::design::{Design, Fixed, Question};
@@ -9,6 +8,7 @@ use crate::experiments::plan::evidence::Evidence;
 use crate::experiments::plan::format::{figure, quantity};
 use crate::experiments::plan::offers::Offers;
 use crate::options::args::{Args, Partitioner};
+use crate::verdict::gate::Verdict;
 use std::sync::LazyLock;
 
 static MSK: LazyLock<Offers> = LazyLock::new(Offers::of_msk);
@@ -33,7 +33,7 @@ pub(super) struct AtObjective<'p> {
 pub(super) struct Plan<'p> {
     pub(super) args: &'p PlanArgs,
     pub(super) evidence: &'p Evidence,
-    pub(super) conclusion: &'p Conclusion,
+    pub(super) verdict: &'p Verdict,
     pub(super) design: Design<'p>,
     /// The best design of the other software under the same rules, and that on Amazon MSK.
     pub(super) peer: Option<Design<'p>>,
@@ -197,7 +197,7 @@ impl<'p> Plan<'p> {
         args: &'p PlanArgs,
         evidence: &'p Evidence,
         design: Design<'p>,
-        conclusion: &'p Conclusion,
+        verdict: &'p Verdict,
     ) -> Self {
         let own = design.question;
         let other = evidence.question(args, own.offers, design.software().other());
@@ -214,7 +214,7 @@ impl<'p> Plan<'p> {
         Self {
             args,
             evidence,
-            conclusion,
+            verdict,
             peer: other.best(),
             msk: msk.and_then(|question| question.best()),
             unconstrained: free.unwrap_or_else(|| design.clone()),

@@ -9,7 +9,6 @@ mod tables;
 mod warnings;
 
 use super::args::PlanArgs;
-use super::conclusion::Conclusion;
 use super::design::Design;
 use super::evidence::Evidence;
 use super::settings::JAVA_PRODUCERS;
@@ -17,6 +16,7 @@ use crate::exit::Failure;
 use crate::options::stored_plan::PREDICTION_DIR;
 use crate::report::markdown;
 use crate::report::output::{self, Output, pretty, show};
+use crate::verdict::gate::Verdict;
 use choices::Plan;
 use model::text::printable;
 use section::Section;
@@ -24,6 +24,16 @@ use std::path::Path;
 
 /// The terminal wraps its sentences at this column.
 const TERMINAL_COLUMNS: usize = 80;
+
+impl Plan<'_> {
+    /// The verdict, without a reason that the summary already gives.
+    fn verdict_line(&self) -> String {
+        match self.lines().iter().any(|(_, sentence)| sentence.contains(self.verdict.reason())) {
+            true => format!("Verdict: {}.", self.verdict.label()),
+            false => self.verdict.to_string(),
+        }
+    }
+}
 
 /// Writes the files of a plan. Returns the tables and the settings that the terminal shows.
 fn write_files(plan: &Plan<'_>, dir: &Path) -> Result<String, Failure> {
@@ -39,7 +49,7 @@ fn write_files(plan: &Plan<'_>, dir: &Path) -> Result<String, Failure> {
     rest.extend(tables::details(plan));
     output::write(dir, "report.html", &page::of(plan, &first, &settings, &rest))?;
     output::write(dir, "report.md", &as_markdown(plan, &first, &settings, &rest))?;
-    output::write(dir, "plan.json", &pretty(&json::of(plan)))?;
+    output::write(dir, "plan.json", &pretty(&plan.verdict.add_to(json::of(plan))))?;
     Ok(format!("{shown}Settings\n{settings}"))
 }
 
@@ -48,10 +58,10 @@ pub(super) fn write_prediction(
     args: &PlanArgs,
     evidence: &Evidence,
     design: Design<'_>,
-    conclusion: &Conclusion,
+    verdict: &Verdict,
     output: &Output,
 ) -> Result<(), Failure> {
-    let plan = Plan::of(args, evidence, design, conclusion);
+    let plan = Plan::of(args, evidence, design, verdict);
     let dir = output.subdirectory(PREDICTION_DIR)?;
     write_files(&plan, &dir)?;
     let next = "Measurements follow and may refine this plan. Ctrl-C stops them, and keeps it.";
@@ -63,18 +73,21 @@ pub(super) fn write(
     args: &PlanArgs,
     evidence: &Evidence,
     design: Design<'_>,
-    conclusion: &Conclusion,
+    verdict: &Verdict,
     output: &Output,
 ) -> Result<(), Failure> {
-    let plan = Plan::of(args, evidence, design, conclusion);
+    let plan = Plan::of(args, evidence, design, verdict);
     let details = write_files(&plan, output.dir())?;
-    let reason = printable(&plan.conclusion.reason);
-    show(&format!("{}\n{details}\n{reason}", as_text(&plan)), output.dir());
+    show(
+        &format!("{}\n{details}\n{}", as_text(&plan), printable(&verdict.to_string())),
+        output.dir(),
+    );
     Ok(())
 }
 
 fn as_markdown(plan: &Plan<'_>, first: &[Section], settings: &str, rest: &[Section]) -> String {
-    let mut text = format!("# {}\n\n", plan.title());
+    let mut text =
+        format!("# {}\n\n**{}**\n\n", plan.title(), markdown::escape(&plan.verdict_line()));
     for (label, sentence) in plan.lines() {
         text += &format!("- **{label}:** {}\n", markdown::escape(&sentence));
     }

@@ -7,7 +7,7 @@ use askama::Template;
 
 /// The bill, the margins and the settings stand side by side, so that they fit the first screen.
 const STYLE: &str = "\
-body{max-width:1240px;margin:.7em auto;font-size:14px;line-height:1.4}p:empty{display:none}\
+body{max-width:1240px;margin:.7em auto;font-size:14px;line-height:1.4}p:empty{display:none}.verdict{margin:.3em 0;padding:.1em .6em}\
 .summary p{margin:.25em 0;padding:.1em .6em;border-left:4px solid transparent}\
 .summary .Design{background:var(--tint);border-color:#0072b2}.summary .Warning{border-color:#e69f00}\
 .columns{display:grid;grid-template-columns:repeat(auto-fit,minmax(300px,1fr));gap:0 1.6em;font-size:13px}\
@@ -21,6 +21,7 @@ body{max-width:1240px;margin:.7em auto;font-size:14px;line-height:1.4}p:empty{di
 #[template(path = "plan/page.html")]
 struct Page<'p> {
     title: &'p str,
+    banner: Html,
     /// The label and the text of each line of the summary.
     lines: Vec<(&'static str, String)>,
     first: &'p [Section],
@@ -31,5 +32,6 @@ struct Page<'p> {
 pub(super) fn of(plan: &Plan<'_>, first: &[Section], settings: &str, rest: &[Section]) -> Html {
     let title = &format!("{}: {} a month", plan.title(), plan.design.price_text());
     let (lines, settings) = (plan.lines(), settings.trim_end());
-    html::page(title, STYLE, Page { title, lines, first, settings, rest })
+    let banner = html::verdict(plan.verdict.gate(), &plan.verdict_line());
+    html::page(title, STYLE, Page { title, banner, lines, first, settings, rest })
 }
