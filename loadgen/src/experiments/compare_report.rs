@@ -271,11 +271,13 @@ impl Comparison {
             // The minimum would take most of the logarithmic axis.
             found.reliable_curve().into_iter().filter(|(percentile, _)| *percentile > 0.0).collect()
         };
-        let mut timeline = Chart::new("Sampled lag of the median runs", "seconds", "records");
-        timeline.x_scale = Scale::Exact;
+        let mut timeline = Chart::new("Peak lag of the median runs", "seconds", "records");
+        (timeline.x_scale, timeline.has_steps) = (Scale::Exact, true);
         let lag = |run: &RunResult| {
-            let point = |of: &Sample| Some((of.at_s, *of.lag_records.iter().max()? as f64));
-            run.series.iter().filter(|sample| sample.at_s >= 0.0).filter_map(point).collect()
+            let point = |of: &Sample| {
+                Some((of.at_s, of.lag_peaks.iter().map(|peak| peak.records).max()? as f64))
+            };
+            run.series.iter().filter(|sample| sample.at_s > 0.0).filter_map(point).collect()
         };
         draw(percentiles, latency, &curve)
             .into_iter()

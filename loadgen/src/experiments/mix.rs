@@ -146,7 +146,7 @@ const HEAD: [&str; 10] = [
     "client id",
     "acked/s",
     "produce p50 ms",
-    "p99 ms",
+    "produce p99 ms",
     "end-to-end p99 ms",
     "max lag",
     "produce throttled s",

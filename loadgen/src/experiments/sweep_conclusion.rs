@@ -7,6 +7,7 @@ use crate::report::experiment::caveats::Caveat;
 use crate::report::experiment::document::{Conclusion, distinct};
 use crate::report::experiment::measures::{Bound, Measure, Reading};
 use crate::report::experiment::point::{Point, main_lag, main_latency, size_measures};
+use crate::verdict::result::Gate;
 use std::collections::BTreeSet;
 
 /// The number of runs whose range estimates the noise.
@@ -21,23 +22,29 @@ pub(super) type Combination = Vec<(String, String)>;
 pub(super) fn of(combinations: &[Combination], points: &[Point]) -> Conclusion {
     let valid: Vec<&Point> = points.iter().filter(|point| point.is_valid()).collect();
     let passed: Vec<&Point> = valid.iter().copied().filter(|p| p.failure().is_none()).collect();
+    // A lag does not fail a run that has no set rate or that pauses a group, but its latency is not
+    // ranked.
+    let has_kept_up = |point: &&Point| point.verdicts().all(|run| run.gate() != Gate::Failure);
+    let kept_up: Vec<&Point> = valid.iter().copied().filter(has_kept_up).collect();
     let runs = || points.iter().flat_map(|point| &point.runs).map(|run| &run.result);
     let has_rate = runs().any(|run| run.open_loop);
-    let mut did =
-        if has_rate { "kept up with the load" } else { "kept up at full speed" }.to_owned();
+    let mut did = if has_rate { "kept up with the load" } else { "ran at full speed" }.to_owned();
     if runs().any(|run| !run.objectives.is_empty()) {
         did += " and missed no objective";
+    }
+    if valid.iter().flat_map(|point| point.verdicts()).any(|run| run.gate() == Gate::Inconclusive) {
+        did += ", as far as the incomplete evidence shows";
     }
     let unknown = match points.len() - valid.len() {
         0 => String::new(),
         count => format!(", and {count} had no valid run"),
     };
-    let mut headline = match (passed.len(), points.len()) {
+    let mut headline = match (kept_up.len(), points.len()) {
         _ if valid.is_empty() => "No combination had a valid run.".to_owned(),
-        (1, 1) => format!("{} {did}.", passed[0].name),
+        (1, 1) => format!("{} {did}.", kept_up[0].name),
         (0, 1) => format!("No run {did}."),
         (count, all) if count == all => format!("All {all} combinations {did}."),
-        (1, all) => format!("1 of {all} combinations ({}) {did}{unknown}.", passed[0].name),
+        (1, all) => format!("1 of {all} combinations ({}) {did}{unknown}.", kept_up[0].name),
         (count, all) => format!("{count} of {all} combinations {did}{unknown}."),
     };
     let has_loss = runs().any(|run| run.has_failed_verification());
@@ -51,8 +58,8 @@ pub(super) fn of(combinations: &[Combination], points: &[Point]) -> Conclusion {
         point.failure().is_none_or(|why| is_saturated(why) && (passed.is_empty() || !has_rate))
     });
     let mut details = caveats(combinations, points);
-    if (2..points.len()).contains(&passed.len()) {
-        details.insert(0, format!("These {did}: {}.", named(&passed, combinations, points)));
+    if (2..points.len()).contains(&kept_up.len()) {
+        details.insert(0, format!("These {did}: {}.", named(&kept_up, combinations, points)));
     }
     details.extend(ranking(Measure::Acknowledged, &rated));
     let tail = main_latency(points);
@@ -63,7 +70,8 @@ pub(super) fn of(combinations: &[Combination], points: &[Point]) -> Conclusion {
     let mut limits = Vec::new();
     if !passed.is_empty() && passed.len() < valid.len() {
         let omitted = if rated.len() > passed.len() { "the latency and lag of " } else { "" };
-        limits.push(format!("This summary omits {omitted}failed combinations."));
+        limits
+            .push(format!("This summary omits {omitted}combinations that failed or fell behind."));
     }
     if rated.len() > 1 && rated.iter().any(|point| point.counted().count() < RUNS_MIN) {
         limits.push(format!(
@@ -202,6 +210,7 @@ mod tests {
             let mut result = RunResult::example();
             result.latency.end_to_end.p99_ms = Some(*ms);
             change(&mut result);
+            result.apply_reservation();
             Run::new(name.to_owned(), result)
         };
         Point { name: name.to_owned(), runs: p99_ms.iter().map(run).collect() }

@@ -20,6 +20,9 @@ const POINTS_MAX: usize = 600;
 const COLOURS: [&str; 8] =
     ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#7f7f7f", "currentColor"];
 
+/// Invalid measurements are grey, so that none looks like a pass.
+const INVALID_COLOUR: &str = "#7f7f7f";
+
 /// The style sheet sets this colour for a light and a dark page.
 const HEAT_COLOUR: &str = "var(--heat)";
 
@@ -293,7 +296,10 @@ pub(crate) fn lines(chart: &Chart<'_>, lines: &[Line]) -> Html {
     let all = || lines.iter().flat_map(|line| &line.points);
     let x = chart.x_axis(all().map(|point| point.0));
     let y = Axis::of(all().map(|point| point.1), chart.y_scale);
-    let marks = lines.iter().zip(COLOURS.into_iter().cycle()).map(|(line, colour)| {
+    let colours = lines.iter().zip(COLOURS.into_iter().cycle());
+    let colours =
+        colours.map(|(line, colour)| (line, if line.hollow { INVALID_COLOUR } else { colour }));
+    let marks = colours.clone().map(|(line, colour)| {
         let finite = thin(&line.points).into_iter().filter(|p| p.0.is_finite() && p.1.is_finite());
         let point = |(at, value)| {
             (px(&x, at), py(&y, value), format!("{} at {}", precise(value), precise(at)))
@@ -305,7 +311,7 @@ pub(crate) fn lines(chart: &Chart<'_>, lines: &[Line]) -> Html {
             points: finite.map(point).collect(),
         })
     });
-    let keys = COLOURS.into_iter().cycle().zip(lines.iter().map(|line| &*line.name));
+    let keys = colours.map(|(line, colour)| (colour, &*line.name));
     frame(chart, &x, &y, marks.collect(), keys.collect()) + data(chart, lines)
 }
 

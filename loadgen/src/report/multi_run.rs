@@ -95,10 +95,10 @@ const HEAD: [&str; 8] = [
     "run",
     "result",
     "acked/s",
-    "produce p50",
-    "p99 ms",
-    "end-to-end p50",
-    "p99 ms",
+    "produce p50 ms",
+    "produce p99 ms",
+    "end-to-end p50 ms",
+    "end-to-end p99 ms",
     "broker CPU s/M",
 ];
 
