@@ -14,7 +14,7 @@ use crate::report::experiment::image;
 use crate::report::experiment::measures::Measure;
 use crate::report::experiment::point::{FIGURES, Point};
 use crate::report::output::{Output, pretty};
-use crate::report::{csv, markdown, summary};
+use crate::report::{csv, markdown};
 use crate::verdict::gate::Verdict;
 use crate::verdict::result::RunResult;
 use serde_json::{Value, json};
@@ -95,7 +95,7 @@ impl Sweep<'_> {
     fn markdown(&self) -> String {
         let row = |(values, point, worst): (&Combination, &Point, &RunResult)| {
             let mut row: Vec<String> = values.iter().map(|(_, value)| value.clone()).collect();
-            row.push(summary::verdict(worst).to_owned());
+            row.push(worst.headline().to_owned());
             row.extend(FIGURES.map(|(of, ..)| of.cell(point.median(of))));
             row.push(point.caveat_labels());
             row

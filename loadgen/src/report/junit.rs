@@ -200,7 +200,7 @@ fn run(result: &RunResult) -> Case {
         _ => Verdict::of_run(result).gate().into(),
     };
     let findings = summary::findings(result).into_iter().map(|finding| finding.text);
-    let verdict = format!("{} (exit code {}).", summary::verdict(result), result.exit_code);
+    let verdict = format!("{} (exit code {}).", result.headline(), result.exit_code);
     let message = std::iter::once(verdict).chain(findings).collect::<Vec<_>>().join(" ");
     Case { name: "run".to_owned(), state, message }
 }

@@ -16,7 +16,7 @@ const ONE_REASON_ROWS_MAX: usize = 4;
 
 /// The verdict, its reasons and the main figures. The reasons shrink to fit `rows`.
 pub(super) fn lines(result: &RunResult, rows: usize) -> Vec<String> {
-    let mut lines = vec![format!("verdict: {}", summary::verdict(result))];
+    let mut lines = vec![format!("verdict: {}", result.headline())];
     lines.extend(throughput(result));
     lines.extend(latencies(result));
     lines.extend([lag(result), verified(result)]);

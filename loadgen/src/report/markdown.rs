@@ -116,7 +116,7 @@ fn rows(result: &RunResult) -> Vec<Vec<String>> {
 }
 
 pub(crate) fn of_run(result: &RunResult) -> String {
-    let mut out = format!("### loadgen: {}\n\n", escape(summary::verdict(result)));
+    let mut out = format!("### loadgen: {}\n\n", escape(result.headline()));
     let _ = writeln!(out, "- Cluster: {}", escape(&summary::cluster(result)));
     let _ = writeln!(out, "- Load: {}", escape(&summary::load_line(result)));
     for fault in summary::first_fault_lines(result) {

@@ -115,7 +115,7 @@ pub(super) fn first_screen(result: &RunResult) -> Html {
         load: summary::load_line(result),
         date: date_of(result.started_unix_ms),
         class: super::html::class_of(Verdict::of_run(result).gate()),
-        conclusion: summary::verdict(result),
+        conclusion: result.headline(),
         findings: summary::findings(result).into_iter().map(|finding| finding.text).collect(),
         faults: summary::first_fault_lines(result),
         objectives: objectives

@@ -182,15 +182,10 @@ fn uncommon_options(result: &RunResult) -> String {
     out
 }
 
-/// The verdict as reports word it.
-pub(crate) fn verdict(result: &RunResult) -> &str {
-    result.headline()
-}
-
 /// The cluster, the rate, the faults and the verdict in one line.
 pub(crate) fn title(result: &RunResult) -> String {
     let faults = faults_in_brief(result).map(|faults| format!("; {faults}")).unwrap_or_default();
-    format!("{}; {}{faults}: {}", cluster(result), rate(result), verdict(result))
+    format!("{}; {}{faults}: {}", cluster(result), rate(result), result.headline())
 }
 
 /// The injected faults and the longest outage, if there were faults.

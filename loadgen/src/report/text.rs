@@ -125,7 +125,7 @@ fn heading(result: &RunResult, line: &mut dyn FnMut(String)) {
     };
     line(format!("measured {:.1} s after {warmup}", result.measured_s));
     summary::first_fault_lines(result).into_iter().for_each(&mut *line);
-    line(format!("result: {}", summary::verdict(result)));
+    line(format!("result: {}", result.headline()));
     summary::findings(result).iter().for_each(|finding| line(format!("  {}", finding.text)));
     line(String::new());
 }

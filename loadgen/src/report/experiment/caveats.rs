@@ -71,7 +71,7 @@ impl Caveat {
 
 /// A run's verdict, followed by the labels of the caveats that the verdict does not name.
 pub(crate) fn verdict(run: &RunResult) -> String {
-    let verdict = summary::verdict(run);
+    let verdict = run.headline();
     let mut labels: Vec<_> = Caveat::all_of(run).into_iter().map(Caveat::label).collect();
     labels.retain(|label| !verdict.to_lowercase().contains(label));
     if labels.is_empty() {
