@@ -28,6 +28,8 @@ const CREATION_TIMEOUT_MS: i32 = 25_000;
 const DELETION_TIMEOUT_MS: i32 = 2_000;
 /// A broker that takes longer to respond to a deletion counts as hung.
 const DELETION_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A larger request could outlast that timeout on a healthy broker.
+const DELETIONS_PER_REQUEST: usize = 8;
 const LEADERS_WAIT: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(100);
 const QUOTA_RETRY_MIN: Duration = Duration::from_secs(1);
@@ -41,15 +43,20 @@ pub(super) struct TopicChanges<'c> {
 
 /// The retries of one change.
 struct Retries {
-    began: Nanos,
-    quota_wait: Duration,
-    /// The end of the last wait for a quota.
-    throttled_until: Option<Nanos>,
+    quota_deadline: Nanos,
+    /// It moves on with each wait for a quota, and with each further request.
+    controller_deadline: Nanos,
+    has_waited_for_quota: bool,
 }
 
 impl Retries {
     fn new(quota_wait: Duration) -> Self {
-        Self { began: clock::now(), quota_wait, throttled_until: None }
+        let now = clock::now();
+        Self {
+            quota_deadline: now + quota_wait,
+            controller_deadline: now + CONTROLLER_WAIT,
+            has_waited_for_quota: false,
+        }
     }
 }
 
@@ -101,16 +108,27 @@ impl TopicChanges<'_> {
     /// Deletes topics. Returns each one that may remain, with the cause.
     pub(super) async fn delete(&mut self, topics: &[String]) -> BTreeMap<String, ClientError> {
         let unanswered = ErrorKind::Unavailable.with("the response to DeleteTopics omitted it");
-        let mut remaining: BTreeMap<_, _> =
-            topics.iter().map(|name| (name.clone(), unanswered.clone())).collect();
-        let mut retries = Retries::new(DELETION_QUOTA_WAIT);
-        loop {
-            match self.delete_once(&mut remaining, &mut retries).await {
-                Ok(true) => {}
-                Ok(false) => return remaining,
-                Err(why) => return remaining.into_keys().map(|name| (name, why.clone())).collect(),
+        let (mut remaining, mut retries) = (BTreeMap::new(), Retries::new(DELETION_QUOTA_WAIT));
+        let with = |names: &[String], cause: &ClientError| -> BTreeMap<_, _> {
+            names.iter().map(|name| (name.clone(), cause.clone())).collect()
+        };
+        for (index, names) in topics.chunks(DELETIONS_PER_REQUEST).enumerate() {
+            let mut pending = with(names, &unanswered);
+            retries.controller_deadline = clock::now() + CONTROLLER_WAIT;
+            loop {
+                match self.delete_once(&mut pending, &mut retries).await {
+                    Ok(true) => {}
+                    Ok(false) => break remaining.extend(pending),
+                    Err(why) => {
+                        remaining.extend(pending.into_keys().map(|name| (name, why.clone())));
+                        let unsent = &topics[index * DELETIONS_PER_REQUEST + names.len()..];
+                        remaining.extend(with(unsent, &why));
+                        return remaining;
+                    }
+                }
             }
         }
+        remaining
     }
 
     /// Removes the deleted topics from `remaining`. Returns whether another attempt can help.
@@ -161,21 +179,21 @@ impl TopicChanges<'_> {
         retries: &mut Retries,
     ) -> Result<bool, ClientError> {
         let now = clock::now();
-        let follows_controller =
-            now < retries.throttled_until.unwrap_or(retries.began) + CONTROLLER_WAIT;
+        let follows_controller = now < retries.controller_deadline;
         match error {
             ErrorCode::ThrottlingQuotaExceeded if !self.session.is_interrupted() => {
                 let throttle = Duration::from_millis(throttle_time_ms.try_into().unwrap_or(0));
                 let until = now + throttle.max(QUOTA_RETRY_MIN);
-                if until > retries.began + retries.quota_wait {
+                if until > retries.quota_deadline {
                     return Ok(false);
                 }
-                if retries.throttled_until.replace(until).is_none() {
-                    let limit = retries.quota_wait;
+                if !std::mem::replace(&mut retries.has_waited_for_quota, true) {
+                    let limit_s = retries.quota_deadline.since(now).div_ceil(1_000_000_000);
                     status!(
-                        "loadgen: the cluster limits partition changes; waiting up to {limit:?}"
+                        "loadgen: the cluster limits partition changes; waiting up to {limit_s} s"
                     );
                 }
+                retries.controller_deadline = until + CONTROLLER_WAIT;
                 self.session.until(until).await;
                 Ok(!self.session.is_interrupted())
             }

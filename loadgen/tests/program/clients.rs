@@ -133,14 +133,13 @@ fn throttle_times_are_honoured_and_reported() {
 
 #[test]
 #[ignore = "uses real time: cargo xtask check"]
-fn loads_of_a_mix_share_a_new_topic_until_the_last_one_ends() {
+fn loads_of_a_mix_share_a_new_or_an_existing_topic() {
     let _machine = MACHINE.read();
     let broker = start_broker();
-    // The second mix would refuse a topic that the first one left behind.
-    for partitions in [2, 3] {
+    for _ in ["new", "existing"] {
         let dir = temporary();
         let common = format!(
-            "mix --bootstrap-server {} --topic shared --partitions {partitions} --rate 100 --warmup 0s",
+            "mix --bootstrap-server {} --topic shared --partitions 2 --rate 100 --warmup 0s",
             broker.address
         );
         let loads = ["--load", "--duration 300ms", "--load", "--duration 1500ms"];
@@ -321,7 +320,7 @@ fn run_deletes_its_topics_on_a_slow_cluster_and_warns_if_the_deletion_hangs() {
         }
     });
     let (_, text, _) = run(&slow, line);
-    assert!(DELETED.load(Relaxed) == 10 && !text.contains("may remain"), "{DELETED:?}: {text}");
+    assert!(DELETED.load(Relaxed) == 2 && !text.contains("may remain"), "{DELETED:?}: {text}");
     let hung = proxied(Duration::ZERO, |key, _| {
         if key == DELETE_TOPICS {
             std::thread::park();
@@ -344,7 +343,7 @@ fn an_unreachable_advertised_address_is_named_before_the_run() {
 
 #[test]
 #[ignore = "uses real time: cargo xtask check"]
-fn existing_topic_rejects_another_partition_count_and_warns_of_another_replication_factor() {
+fn existing_topic_rejects_another_partition_count_and_another_replication_factor() {
     let _machine = MACHINE.read();
     let broker = start("");
     let line = "--topic kept --rate 100 --duration 100ms --warmup 0s --consumers 0";
@@ -352,7 +351,7 @@ fn existing_topic_rejects_another_partition_count_and_warns_of_another_replicati
     let (code, text, _) = run(&broker, &format!("{line} --partitions 1"));
     assert!(code == Some(1) && text.contains("--partitions 1"), "{text}");
     let (_, text, json) = run(&broker, &format!("{line} --replication-factor 3"));
-    assert!(!json.is_null() && text.contains("--replication-factor has no effect"), "{text}");
+    assert!(json.is_null() && text.contains("exists with replication factor 1"), "{text}");
     assert_eq!(run(&broker, line).2["options"]["partitions"], 2);
 }
 
