@@ -71,9 +71,11 @@ fn io_option_reaches_the_embedded_broker_and_a_denied_or_unknown_back_end_is_ref
 fn an_embedded_run_leaves_nothing_in_shared_memory() {
     let memory = runtime::fs::TemporaryDir::new(Path::new("/dev/shm"), "loadgen-test").unwrap();
     let shared = format!("--broker-config weir.tail.shared={}", memory.path().display());
-    let common = format!("{SHORT_RUN} {shared} --broker-config weir.tail.cache.bytes=4194304");
+    let common = format!(
+        "--rate 2000 --partitions 4 --warmup 0s --quiet {shared} --broker-config weir.tail.cache.bytes=4194304"
+    );
     for (more, is_refused) in [
-        ("", false),
+        ("--duration 1s", false),
         ("--brokers 3 --duration 4s --fault wipe@1s", false),
         ("--topic-config no.such.setting=1", true),
     ] {

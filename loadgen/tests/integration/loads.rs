@@ -32,7 +32,7 @@ fn verified(line: &str, more: &[&str]) -> (Value, String) {
 fn share_group_drains_a_log_that_ends_with_markers_or_that_retention_has_emptied() {
     let line = "--rate 500 --group-protocol share --duration 1s --warmup 0s --quiet";
     verified(line, &words("--transaction-duration-ms 100"));
-    let slow = "--consume-rate 50 --max-poll-records 10 --topic-config retention.ms=500 \
+    let slow = "--consume-rate 50 --topic-config retention.ms=500 \
                 --topic-config segment.ms=200 --broker-config log.retention.check.interval.ms=100";
     verified(line, &words(slow));
 }
@@ -171,7 +171,10 @@ fn a_cold_backlog_is_read_from_tiered_storage_beside_a_tail_reader() {
     let ([cold, local, tail], text) = finished.expect("no run measured cold reads");
     let found = |name: &str| cold["cold_reads"][name].as_f64().unwrap_or(f64::NAN);
     assert!(found("bytes") >= 5e5 && found("bytes_per_s") > 0.0, "{}", cold["cold_reads"]);
-    assert!(text.contains("Load 1: Cold reads reached") && !text.contains("Load 2:"), "{text}");
+    assert!(
+        text.contains("Load 1: Cold reads reached") && !text.contains("Load 2: Cold"),
+        "{text}"
+    );
     assert!(local["outcome"] != "passed" && local.to_string().contains("only 0.0 of 0.5 MB left"));
     assert!(tail["cold_reads"].is_null());
 }

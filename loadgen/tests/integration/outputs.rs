@@ -76,7 +76,7 @@ fn errors_name_the_option_without_its_secret() {
         (
             "--dry-run|--bootstrap-server|127.0.0.1:1|--command-config|input",
             "client.id=a\nMARK\n",
-            "client.id",
+            "ignoring line 2",
         ),
         ("--scenario|input", "\nbroker-config = [\"ssl.key.password=MARK]", "line 2"),
         ("--scenario|input", "agents-secret = \"MARK\"", "--agents-secret"),

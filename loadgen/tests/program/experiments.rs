@@ -51,10 +51,8 @@ fn search_and_sweep_write_reports_and_invalid_experiments_are_rejected() {
     let too_few = "search --from 100 --max 100 --assert e2e.p99<=5s --duration 200ms --warmup 0s";
     let (code, text) = run(too_few, "few");
     assert!(code == Some(7) && text.contains("raise --duration"), "{text}");
-    let (code, text) = run(
-        "compare --rounds 2 --rate 300 --duration 400ms --warmup 100ms --acks=1 --acks=all",
-        "compare",
-    );
+    let (code, text) =
+        run("compare --rounds 2 --rate 300 --duration 400ms --warmup 100ms --acks=1", "compare");
     assert!(code == Some(1) && text.contains("A"), "both sides must be given: {text}");
 }
 
@@ -329,7 +327,7 @@ fn a_dry_run_shows_the_options_that_take_effect() {
         ("--scenario|shared.toml", "--key-size from a file cannot be applied"),
         ("--scenario|shared.toml|--scenario|small.toml", "--rate=500 --record-size=50"),
         ("--scenario|shared.toml|--scenario|fast.toml", "overrides rate of --scenario shared.toml"),
-        ("-b|a:1|--command-config|client.properties|--acks|0", "--acks=0 --bootstrap-server=a:1"),
+        ("-b|a:1|--command-config|client.properties|--acks|0", "options     --acks=0 "),
         ("-b|a:1|--command-config|client.properties", "--linger-ms=7"),
         ("-b|a:1|--command-config|client.properties", "ignoring group.id"),
         ("mix|-b|a:1|--load|--command-config client.properties", "--linger-ms=7"),

@@ -200,13 +200,16 @@ impl Scenario {
             ..Self::plain()
         };
         scenario.other_flags = format!(
-            "--batch-size {} --partitioner {} --max-partition-fetch-bytes {} \
-             --auto-commit-interval-ms {}",
+            "--batch-size {} --partitioner {}",
             pick(random, &[1500, 16_384]),
             pick(random, &["sticky", "round-robin"]),
+        );
+        let of_consumers = format!(
+            " --max-partition-fetch-bytes {} --auto-commit-interval-ms {}",
             pick(random, &[3000, 1 << 20, 1 << 20]),
             pick(random, &[300, 5000]),
         );
+        scenario.other_flags.extend((scenario.consumers > 0).then_some(of_consumers));
         scenario.cluster.brokers = pick(random, &[1, 2]);
         scenario.cluster.round_trip = pick(random, &[0.0, 0.01, 0.04, 0.1, 0.3]);
         for _ in 0..pick(random, &[0, 1, 1, 1, 2, 2, 3]) {
