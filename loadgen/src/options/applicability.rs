@@ -118,7 +118,6 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("abort-share", Run, &[]),
     ("linger-ms", Run, &[]),
     ("batch-size", Run, &[]),
-    ("batch-sizing", Run, &[]),
     ("compression-type", Run, &[]),
     ("partitioner", Run, &[]),
     ("without-adaptive-partitioning", Run, &[Need::UniformSticky]),

@@ -260,19 +260,10 @@ pub(crate) struct Args {
     /// takes it. Fractions are allowed
     #[arg(long, default_value_t = 1.0, value_parser = parse_linger, help_heading = "Producers")]
     pub(crate) linger_ms: f64,
-    /// Batch size in bytes at which a batch is sent
+    /// Size in bytes at which a batch is sent, as batch.size. With compression, it is the estimated
+    /// compressed size
     #[arg(long, default_value_t = 16_384, value_parser = amounts::bytes_in(1..=16_777_216_u32), help_heading = "Producers")]
     pub(crate) batch_size: u32,
-    /// Size that counts towards --batch-size: uncompressed, as in librdkafka, or compressed, which
-    /// is estimated as in the Java client
-    #[arg(
-        long,
-        value_enum,
-        default_value = "uncompressed",
-        value_name = "SIZE",
-        help_heading = "Producers"
-    )]
-    pub(crate) batch_sizing: BatchSizing,
     /// Compression codec: none, gzip, snappy, lz4 or zstd
     #[arg(long, default_value = "none", value_parser = parse_codec, help_heading = "Producers")]
     #[serde(serialize_with = "codec_name")]
@@ -509,13 +500,6 @@ impl Acks {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum BatchSizing {
-    Uncompressed,
-    Compressed,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize)]
-#[serde(rename_all = "kebab-case")]
 pub(crate) enum Partitioner {
     RoundRobin,
     Sticky,
@@ -635,7 +619,7 @@ impl Args {
 
     /// Whether a batch is full when its estimated compressed size reaches `--batch-size`.
     pub(crate) fn fills_by_compressed_size(&self) -> bool {
-        self.batch_sizing == BatchSizing::Compressed && self.compression_type != Compression::None
+        self.compression_type != Compression::None
     }
 
     /// Whether records have keys.

@@ -6,13 +6,12 @@ use clap::{Args as _, FromArgMatches as _};
 use serde_json::Value;
 
 /// The run options that describe the producers of a plan.
-pub(crate) const CLIENT_OPTIONS: [&str; 14] = [
+pub(crate) const CLIENT_OPTIONS: [&str; 13] = [
     "acks",
     "arrivals",
     "max-in-flight",
     "linger-ms",
     "batch-size",
-    "batch-sizing",
     "compression-type",
     "compressibility",
     "payload",

@@ -505,7 +505,6 @@ mod tests {
             "--bootstrap-server=a:1",
             "--acks=1",
             "--batch-size=8196",
-            "--batch-sizing=compressed",
             "--rate=-1",
             "--consumers=0",
         ] {

@@ -19,6 +19,7 @@ mod plan_upgrade;
 pub(crate) mod properties;
 pub(crate) mod repeated;
 pub(crate) mod scenario;
+mod sizing_upgrade;
 pub(crate) mod stored_plan;
 pub(crate) mod topic_split;
 mod validation;

@@ -362,13 +362,13 @@ mod tests {
         let flags = |text: &str| driver(text).unwrap().flags.join(" ");
         assert_eq!(
             flags("consumerConfig: enable.auto.commit=false"),
-            "--linger-ms=0 --prefer-idempotence --commit-every-poll --batch-sizing=compressed"
+            "--linger-ms=0 --prefer-idempotence --commit-every-poll"
         );
         assert_eq!(
             flags(
                 "consumerConfig: offsetCommitLingerMs=5000\nproducerConfig: enable.idempotence=false"
             ),
-            "--linger-ms=0 --auto-commit-interval-ms=5000 --batch-sizing=compressed"
+            "--linger-ms=0 --auto-commit-interval-ms=5000"
         );
         let secured = "commonConfig: |\n  security.protocol=SASL_SSL\n  group.id=a\n";
         assert!(flags(secured).ends_with("--command-config=driver:d.yaml"));
@@ -488,7 +488,6 @@ mod tests {
             "--linger-ms=0",
             "--prefer-idempotence",
             "--commit-every-poll",
-            "--batch-sizing=compressed",
             "--bootstrap-server=a:1",
             "--acks=all",
             "--linger-ms=1",

@@ -110,8 +110,6 @@ pub(crate) fn pairs_of_file(bytes: &[u8]) -> Result<Pairs, String> {
 /// note to the user.
 pub(crate) fn translate(pairs: &[(String, String)]) -> Result<Translation, String> {
     let mut translation = Translation::default();
-    // The Java client applies batch.size to the compressed batch, also if it has its default.
-    translation.set("batch-sizing", "compressed");
     for (at, (name, value)) in pairs.iter().enumerate() {
         if pairs[at + 1..].iter().all(|(later, _)| later != name) {
             translate_one(name, value, &mut translation)?;
@@ -210,12 +208,12 @@ mod tests {
     #[test]
     fn a_client_property_becomes_a_flag_or_is_ignored_or_refused() {
         let found = translated("metadata.max.age.ms=1 acks=ALL send.buffer.bytes=1").unwrap();
-        assert_eq!(found.flags, ["--batch-sizing=compressed", "--acks=all"]);
+        assert_eq!(found.flags, ["--acks=all"]);
         assert!(found.notes.len() == 1 && found.notes[0].contains("send.buffer.bytes"));
         let found = translated("enable.idempotence=true enable.idempotence=false retries=0");
-        assert_eq!(found.unwrap().flags[1..], ["--delivery-timeout-ms=0"]);
+        assert_eq!(found.unwrap().flags, ["--delivery-timeout-ms=0"]);
         let found = translated("group.id=a schema.registry.url=b interceptor.classes=c").unwrap();
-        assert!(found.flags.len() == 1 && found.notes.len() == 3, "{found:?}");
+        assert!(found.flags.is_empty() && found.notes.len() == 3, "{found:?}");
         for bad in ["enable.idempotence=yes", "partitioner.class=Mine", "partitioner.ignore.keys=1"]
         {
             let why = translated(bad).unwrap_err();

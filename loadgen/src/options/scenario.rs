@@ -6,7 +6,7 @@ use crate::exit::Failure;
 use crate::options::args::Args;
 use crate::options::pids::Pids;
 use crate::options::properties::Translation;
-use crate::options::{client_security, given, omb, stored_plan};
+use crate::options::{client_security, given, omb, sizing_upgrade, stored_plan};
 use crate::redaction;
 use crate::terminal::status;
 use clap::ArgAction;
@@ -197,10 +197,10 @@ fn of_toml(text: &str, command: &clap::Command) -> Result<Translation, String> {
     let table: toml::Table = text.parse().map_err(|error| redaction::toml_error(text, &error))?;
     let table = serde_json::to_value(table).map_err(|error| error.to_string())?;
     let mut table = table.as_object().ok_or("expected a table of options")?.clone();
+    let mut notes = Vec::from_iter(sizing_upgrade::of_scenario(&mut table));
     for (name, value) in &table {
         check_key(name, value, command)?;
     }
-    let mut notes = Vec::new();
     if table.is_empty() {
         notes.push(
             "warning: the file sets no option, so the run uses the flags and the defaults".into(),
@@ -309,6 +309,16 @@ mod tests {
     fn scenario_without_options_causes_a_warning() {
         let notes = |text| of_toml(text, &crate::cli::command()).unwrap().notes.len();
         assert_eq!(["", "# rate = 5\n", "rate = 5"].map(notes), [1, 1, 0]);
+    }
+
+    #[test]
+    fn stored_batch_sizing_is_obeyed_or_reported() {
+        let read = |value| {
+            let text = format!("rate = 5\nbatch-sizing = \"{value}\"");
+            of_toml(&text, &crate::cli::command()).map(|read| (read.flags.len(), read.notes.len()))
+        };
+        assert_eq!(["compressed", "uncompressed"].map(read), [Ok((1, 0)), Ok((1, 1))]);
+        assert!(read("other").is_err());
     }
 
     #[test]

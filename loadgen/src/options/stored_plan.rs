@@ -1,6 +1,7 @@
 //! Reads a `plan.json`, and its inputs as flags.
 
 use super::plan_upgrade::{self, words};
+use super::sizing_upgrade;
 use properties::text_file;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -17,7 +18,8 @@ pub(crate) fn read(path: &Path) -> Result<Value, String> {
     let found = inside.iter().find(|file| file.exists()).unwrap_or(&inside[0]);
     let text = text_file::read(if path.is_dir() { found } else { path });
     let plan = text.and_then(|text| serde_json::from_str(&text).map_err(|error| error.to_string()));
-    plan.and_then(current).map_err(|why| format!("--from {}: {why}", path.display()))
+    let plan = plan.and_then(current).map(sizing_upgrade::of_plan);
+    plan.map_err(|why| format!("--from {}: {why}", path.display()))
 }
 
 fn current(plan: Value) -> Result<Value, String> {

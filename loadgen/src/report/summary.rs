@@ -88,8 +88,9 @@ pub(crate) fn load_line(result: &RunResult) -> String {
         option("batch-size"),
         match option("compression-type").as_str() {
             "none" => "uncompressed".to_owned(),
-            codec if option("batch-sizing") == "compressed" =>
-                format!("{codec} (batch size after compression)"),
+            // Only a result of loadgen 0.4.0 has this option.
+            codec if option("batch-sizing") == "uncompressed" =>
+                format!("{codec} (batch size before compression)"),
             codec => codec.to_owned(),
         },
         match client_counts(result).map(|clients| clients as f64) {

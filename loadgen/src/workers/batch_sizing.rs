@@ -49,7 +49,7 @@ pub(super) struct BatchSizer {
     uncompressed_bytes_max: usize,
     /// A larger batch must be split.
     pub(super) sealed_bytes_max: usize,
-    /// The expected compression ratio, or `None` if batches fill by their uncompressed size.
+    /// The expected compression ratio, or `None` without compression.
     ratio: Cell<Option<usize>>,
 }
 
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
     use crate::options::flags::parse_run;
 
-    const COMPRESSED: &str = "--batch-sizing compressed --compression-type zstd";
+    const COMPRESSED: &str = "--compression-type zstd";
 
     /// The number of 1,000-byte records in a batch, after `batches` batches have shrunk to a tenth.
     fn records(flags: &str, topic: &[(&str, &str)], batches: usize) -> usize {
@@ -108,10 +108,9 @@ mod tests {
     }
 
     #[test]
-    fn batches_grow_with_the_observed_compression_only_on_request() {
+    fn batches_grow_with_the_observed_compression() {
         assert_eq!([0, 100, 500].map(|batches| records(COMPRESSED, &[], batches)), [15, 30, 146]);
-        assert_eq!(records("--compression-type zstd", &[], 500), 16);
-        assert_eq!(records("--batch-sizing compressed", &[], 500), 16);
+        assert_eq!(records("--compression-type none", &[], 500), 16);
     }
 
     #[test]

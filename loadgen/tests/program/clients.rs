@@ -273,7 +273,7 @@ fn batches_that_compress_worse_than_estimated_stay_within_the_message_limit() {
     std::fs::write(&path, keys).unwrap();
     let line = format!(
         "--rate max --seed 1 --key file:{} --record-size 40 --headers 1 --header-size 1 \
-         --linger-ms 1000 --compression-type lz4 --batch-sizing compressed --enable-idempotence \
+         --linger-ms 1000 --compression-type lz4 --enable-idempotence \
          --topic-config max.message.bytes=4000",
         path.display()
     );
