@@ -36,6 +36,11 @@ const RECEIVE_CHUNK_BYTES: usize = 4 * 1024 * 1024;
 const RENEWED_AFTER: f64 = 0.85;
 /// The first bytes of a TLS alert, which a TLS listener sends to a plaintext client.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];
+/// The text with which Amazon MSK fails an authentication because of the connection rate. The error
+/// code is that of wrong credentials.
+const TOO_MANY_CONNECTS: &str = "Too many connects";
+const CONNECTION_RATE_REMEDY: &str = "; the broker limits the rate of new connections, so stop \
+    other clients that keep connecting, or use larger brokers";
 
 /// An authenticated connection to a broker, with its negotiated API versions.
 pub struct Connection {
@@ -61,7 +66,9 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects to HOST:PORT, negotiates API versions and authenticates.
+    /// Connects to HOST:PORT, negotiates API versions and authenticates. If the broker limits the
+    /// rate of new connections, this one waits for its turn, until the broker has admitted none of
+    /// the client's connections for `Settings::timeout`.
     ///
     /// # Errors
     /// The broker is unreachable or does not speak the protocol, or TLS or SASL authentication
@@ -69,7 +76,7 @@ impl Connection {
     pub async fn open(address: &str, settings: &Settings) -> Result<Self, ClientError> {
         // The future is large and rarely needed. Boxing keeps it out of the future of every caller
         // that may have to connect.
-        Box::pin(Self::open_now(address, None, settings)).await
+        Box::pin(Self::open_paced(address, None, settings)).await
     }
 
     /// Connects to `at`, one of the addresses to which the HOST:PORT in `address` resolves.
@@ -81,7 +88,35 @@ impl Connection {
         at: SocketAddr,
         settings: &Settings,
     ) -> Result<Self, ClientError> {
-        Box::pin(Self::open_now(address, Some(at), settings)).await
+        Box::pin(Self::open_paced(address, Some(at), settings)).await
+    }
+
+    async fn open_paced(
+        address: &str,
+        at: Option<SocketAddr>,
+        settings: &Settings,
+    ) -> Result<Self, ClientError> {
+        let (pacer, started) = (&settings.security.pacer, clock::now());
+        loop {
+            pacer.until_turn(address).await;
+            let why = match Self::open_now(address, at, settings).await {
+                Ok(connection) if settings.security.sasl().is_some() => {
+                    pacer.on_admitted(address);
+                    return Ok(connection);
+                }
+                Err(why) if why.kind() == ErrorKind::ConnectionRate => why,
+                other => return other,
+            };
+            if pacer.on_rejected(address) {
+                transport::warn(&format!(
+                    "broker {address} limits the rate of new connections, so they wait for their turn"
+                ));
+            }
+            let waiting_since = pacer.admitted_at(address).map_or(started, |at| at.max(started));
+            if clock::now() >= waiting_since + settings.timeout() {
+                return Err(why.followed_by(CONNECTION_RATE_REMEDY));
+            }
+        }
     }
 
     async fn open_now(
@@ -207,9 +242,11 @@ impl Connection {
             if response.error_code != 0 {
                 let error = ErrorCode::from_code(response.error_code);
                 let why = response.error_message.unwrap_or_default();
-                return Err(
-                    ErrorKind::Broker(error).with(format!("{} {why}", error.name()).trim_end())
-                );
+                let kind = match why.contains(TOO_MANY_CONNECTS) {
+                    true => ErrorKind::ConnectionRate,
+                    false => ErrorKind::Broker(error),
+                };
+                return Err(kind.with(format!("{} {why}", error.name()).trim_end()));
             }
             let lifetime_ms = response.session_lifetime_ms as f64 * RENEWED_AFTER;
             self.renew_at = (lifetime_ms > 0.0)

@@ -22,6 +22,8 @@ pub enum ErrorKind {
     Malformed,
     /// No broker is ready for the request at the moment, as during a leader election.
     Unavailable,
+    /// The broker limits the rate of new connections, and has rejected this one.
+    ConnectionRate,
     /// The address belongs to another cluster, or to a node with another role.
     WrongNode,
     /// The caller named an invalid address or partition, or passed unacceptable records.
@@ -63,10 +65,10 @@ impl ClientError {
     /// Whether the same request may succeed later without a change by the operator.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
-        use ErrorKind::{Broker, Closed, Network, TimedOut, Unavailable};
+        use ErrorKind::{Broker, Closed, ConnectionRate, Network, TimedOut, Unavailable};
         match self.kind {
             Broker(code) => code.is_retriable(),
-            kind => matches!(kind, Network | Closed | TimedOut | Unavailable),
+            kind => matches!(kind, Network | Closed | TimedOut | Unavailable | ConnectionRate),
         }
     }
 

@@ -9,6 +9,7 @@ mod client_file;
 mod cluster;
 mod connect;
 mod connection;
+mod connection_pacer;
 mod credential_reload;
 mod error;
 mod hidden_topics;

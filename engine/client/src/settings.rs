@@ -2,6 +2,7 @@
 //! (`--command-config`).
 
 use crate::client_file::{BOOTSTRAP_SETTINGS, is_security_setting, read_client_file, unused};
+use crate::connection_pacer::ConnectionPacer;
 use crate::credential_reload::CredentialReloader;
 use crate::identity_provider::with_jvm_truststore;
 use crate::msk_iam::names_handler;
@@ -12,6 +13,7 @@ use auth::sasl_server::Mechanisms;
 use auth::scram::Hash;
 use http::HttpRequest;
 use http::proxy::Proxies;
+use runtime::clock::Nanos;
 use rustls::ClientConfig;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -166,9 +168,17 @@ pub struct Security {
     initial_sasl: Option<Arc<SaslConfig>>,
     /// Present if the configuration comes from a client file.
     reloader: Option<Arc<CredentialReloader>>,
+    /// Brokers enforce a connection rate during authentication.
+    pub(crate) pacer: ConnectionPacer,
 }
 
 impl Security {
+    /// When a broker that limits the rate of new connections last admitted or rejected one.
+    #[must_use]
+    pub fn connections_limited_at(&self) -> Option<Nanos> {
+        self.pacer.limited_at()
+    }
+
     /// Reads the credentials of a client file again, unless that has just been done.
     pub(crate) async fn reload_credentials(&self) {
         if let Some(reloader) = &self.reloader {
@@ -336,6 +346,7 @@ impl Security {
         Ok(Self {
             tls,
             for_registry,
+            pacer: ConnectionPacer::default(),
             initial_sasl: sasl.transpose()?.map(Arc::new),
             reloader: None,
         })

@@ -59,6 +59,9 @@ impl LivenessProbe {
             if std::mem::replace(&mut known, counts()) != counts() || fault_active.get() {
                 heard_at = now;
             }
+            // While connections wait for their turn, a probe would time out among them.
+            heard_at =
+                heard_at.max(self.settings.security.connections_limited_at().unwrap_or_default());
             if now < heard_at + QUIET {
                 continue;
             }

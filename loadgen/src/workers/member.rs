@@ -105,12 +105,15 @@ impl Member {
 
     pub(super) async fn coordinator(&mut self) -> Result<&mut Connection, GroupError> {
         if self.coordinator.as_ref().is_none_or(Connection::is_due_for_renewal) {
-            let (mut first, _) = open_any(&self.bootstrap, &self.settings).await.map_err(lost)?;
+            let (mut first, server) =
+                open_any(&self.bootstrap, &self.settings).await.map_err(lost)?;
             let found =
                 find_coordinator(&mut first, &self.membership.group_id).await.map_err(lost)?;
             let address = found.map_err(|error| self.classify_error(error))?;
-            self.coordinator =
-                Some(Connection::open(&address, &self.settings).await.map_err(lost)?);
+            self.coordinator = Some(match address == server {
+                true => first,
+                false => Connection::open(&address, &self.settings).await.map_err(lost)?,
+            });
         }
         Ok(self.coordinator.as_mut().expect("the connection was opened above"))
     }
