@@ -16,10 +16,11 @@ use crate::workers::producer::{ProducerOutcome, SlotNumbers};
 use crate::workers::verifier::{Absent, Records, Seen, joined, length, minus, shared};
 use runtime::clock;
 
-/// Whether retries cannot explain duplicates: the producer is idempotent, and no batch has failed.
+/// Whether retries cannot explain duplicates: the producer is idempotent, no batch has failed, and
+/// none has moved to a new epoch.
 fn is_exact(args: &Args, producer: &ProducerOutcome) -> bool {
-    let has_failed = producer.sequences.iter().any(|numbers| !numbers.failed.is_empty());
-    args.is_idempotent() && !has_failed
+    let has_gap = |numbers: &SlotNumbers| !numbers.failed.is_empty() || numbers.has_new_epoch;
+    args.is_idempotent() && !producer.sequences.iter().any(has_gap)
 }
 
 /// The evidence about one partition.
@@ -67,8 +68,8 @@ impl Partition<'_> {
         readers.extend(groups.map(|(missed, absent)| (gone.within(missed), absent.count())));
         let mut uncertain = gone.without(&self.starting_at(|producer| {
             // A retry can store a record after later ones.
-            let is_ordered =
-                args.is_idempotent() || producer.sequences.get(self.slot)?.retries == 0;
+            let numbers = producer.sequences.get(self.slot)?;
+            let is_ordered = args.is_idempotent() && !numbers.has_new_epoch || numbers.retries == 0;
             stored.seen.get(&(producer.number as u32))?.intact_from.filter(|_| is_ordered)
         }));
         for (missed, _) in readers.iter().filter(|(_, absent)| *absent == 0) {

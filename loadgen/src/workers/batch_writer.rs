@@ -22,6 +22,14 @@ pub(super) struct Idempotence {
     pub(super) is_transactional: bool,
 }
 
+impl Idempotence {
+    fn put(self, header: &mut [u8]) {
+        header[43..51].copy_from_slice(&self.producer.id.0.to_be_bytes());
+        header[51..53].copy_from_slice(&self.producer.epoch.to_be_bytes());
+        header[53..57].copy_from_slice(&self.base_sequence.to_be_bytes());
+    }
+}
+
 /// The bytes of a batch. The buffer stays initialized beyond them, so that the next batch can be
 /// written in place without zeroing it first.
 #[derive(Default)]
@@ -35,6 +43,14 @@ impl BatchBytes {
         self.len = 0;
         self.buffer.truncate(BYTES_KEPT);
         self.buffer.shrink_to(BYTES_KEPT);
+    }
+
+    /// Replaces the producer ID, epoch and sequence number of a finished batch.
+    pub(super) fn set_sequence(&mut self, idempotence: Idempotence) {
+        let batch = &mut self.buffer[..self.len];
+        idempotence.put(batch);
+        let crc = crc32c::checksum(&batch[CRC_COVERS_FROM..]);
+        batch[17..CRC_COVERS_FROM].copy_from_slice(&crc.to_be_bytes());
     }
 
     /// Appends `bytes` bytes of any value, and returns them.
@@ -204,11 +220,9 @@ impl BatchWriter {
         let header = &mut batch[..BATCH_HEADER_BYTES];
         let mut attributes = codec as u16;
         header[43..57].fill(0xff);
-        if let Some(Idempotence { producer, base_sequence, is_transactional }) = idempotence {
-            attributes |= if is_transactional { TRANSACTIONAL_BIT } else { 0 };
-            header[43..51].copy_from_slice(&producer.id.0.to_be_bytes());
-            header[51..53].copy_from_slice(&producer.epoch.to_be_bytes());
-            header[53..57].copy_from_slice(&base_sequence.to_be_bytes());
+        if let Some(idempotence) = idempotence {
+            attributes |= if idempotence.is_transactional { TRANSACTIONAL_BIT } else { 0 };
+            idempotence.put(header);
         }
         header[..8].fill(0);
         header[8..12].copy_from_slice(&length.to_be_bytes());

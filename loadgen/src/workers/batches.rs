@@ -18,6 +18,9 @@ pub(super) struct SealedBatch {
     pub(super) first_sequence: u64,
     pub(super) opened: Nanos,
     pub(super) was_sent: bool,
+    /// Whether every earlier batch of an idempotent producer's partition had completed when this one
+    /// was last sent.
+    pub(super) was_oldest: bool,
     /// The part of `--buffer-memory` that the batch takes.
     pub(super) buffered_bytes: u64,
 }
@@ -98,6 +101,7 @@ impl PartitionQueue {
             first_sequence,
             opened,
             was_sent: false,
+            was_oldest: false,
             buffered_bytes,
         });
         self.sealed.back().expect("pushed above")

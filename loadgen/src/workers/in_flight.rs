@@ -25,6 +25,11 @@ impl InFlightWindow {
         has_room
     }
 
+    /// Whether every batch before this one has completed.
+    pub(super) fn is_oldest(&self, first: u64) -> bool {
+        self.0.front().is_some_and(|(oldest, _)| *oldest == first)
+    }
+
     fn is_new(&self, first: u64) -> bool {
         self.0.back().is_none_or(|(last, _)| *last < first)
     }

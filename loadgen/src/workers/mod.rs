@@ -29,6 +29,7 @@ pub(crate) mod racks;
 pub(crate) mod reader;
 pub(crate) mod reread;
 pub(crate) mod sender;
+mod sequences;
 mod share_consumer;
 pub(crate) mod stalls;
 mod taker;

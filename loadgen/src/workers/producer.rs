@@ -150,4 +150,7 @@ pub(crate) struct SlotNumbers {
     pub(crate) committed_end_offset: i64,
     /// The number of retried batches, which later batches may have overtaken.
     pub(crate) retries: u64,
+    /// Whether an idempotent producer continued in a new epoch, in which the leader cannot recognize
+    /// a retry.
+    pub(crate) has_new_epoch: bool,
 }

@@ -4,16 +4,13 @@ use crate::load::emulation::Emulation;
 use crate::workers::accumulator::{Accumulator, BURST_RECORDS};
 use crate::workers::producer::{Producer, ProducerOutcome};
 use crate::workers::progress::Progress;
-use crate::workers::sender::{BatchSender, ProducerIdentity, RETRY};
+use crate::workers::sender::{BatchSender, RETRY};
 use crate::workers::transaction::Transactions;
-use client::{Connection, Settings};
-use model::ErrorCode;
 use runtime::clock::{self, Nanos};
 use runtime::{race, spawn, timer};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
 /// The minimum interval between wake-ups. A producer then sends all records that became due in
 /// between.
@@ -25,18 +22,19 @@ const IDLE_MAX: Duration = Duration::from_millis(1);
 /// then has `STOP_GRACE` to respond.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const STOP_GRACE: Duration = Duration::from_secs(1);
-/// How long InitProducerId is retried. A cluster that has just started cannot allocate producer IDs
-/// at first.
-const PRODUCER_ID_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Producer {
     /// Runs the schedule to its end and waits for the outstanding responses.
     pub(crate) async fn run(self) -> Result<ProducerOutcome, String> {
-        let sender = BatchSender::open(self).await;
-        let known = vec![0; sender.producer.layout.slots()];
-        if sender.producer.args.is_idempotent() {
-            init_producer(&sender, known).await;
-        }
+        let sender = BatchSender::new(self);
+        let connect = async {
+            if sender.producer.args.is_idempotent() {
+                init_producer(&sender).await;
+            }
+            sender.connect_all().await;
+        };
+        // A broker that limits new connections can keep a producer waiting.
+        race(connect, until_stopping(&sender.producer.progress)).await;
         let ticking = Rc::clone(&sender);
         spawn(async move {
             loop {
@@ -65,28 +63,28 @@ impl Producer {
     }
 }
 
-/// Gets a new producer ID, or a new epoch for the transactional ID. For each partition,
-/// `sequences_from` holds the number of the record that gets Kafka's sequence number 0.
-async fn init_producer(sender: &BatchSender, sequences_from: Vec<u64>) {
-    let producer = &sender.producer;
+/// Gets a producer ID, or a new epoch for the transactional ID.
+async fn init_producer(sender: &Rc<BatchSender>) {
     let known = match &sender.transactions {
         Some(transactions) => transactions.begin().await,
-        None => request_producer_id(&producer.layout.leaders[0], &producer.args.client()).await,
+        None => sender.first_producer_id().await,
     };
     match known {
-        Ok(producer) => {
-            *sender.identity.borrow_mut() = Some(ProducerIdentity { producer, sequences_from })
-        }
-        Err(why) => producer.progress.refuse(|| why),
+        Ok(producer) => sender.start_sequences(producer),
+        Err(why) => sender.producer.progress.refuse(|| why),
+    }
+}
+
+async fn until_stopping(progress: &Progress) {
+    while !progress.stopping() {
+        timer::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns an error shortly after the run is stopped, so that a producer does not wait for an
 /// unreachable coordinator.
 async fn stopped<T>(progress: &Progress) -> Result<T, String> {
-    while !progress.stopping() {
-        timer::sleep(POLL_INTERVAL).await;
-    }
+    until_stopping(progress).await;
     timer::sleep(STOP_GRACE).await;
     Err("the run was stopped before its transaction had ended".to_owned())
 }
@@ -105,12 +103,11 @@ async fn end_transaction(sender: &Rc<BatchSender>, accumulator: &mut Accumulator
     let ended = race(transactions.end(is_committed), stopped(&sender.producer.progress)).await;
     let is_known = ended.is_ok();
     if let Ok(Some(producer)) = ended {
-        let sequences_from = sender.next_sequences();
-        *sender.identity.borrow_mut() = Some(ProducerIdentity { producer, sequences_from });
+        sender.start_sequences(producer);
     }
     if (!is_known || !is_whole) && !sender.producer.progress.stopping() {
         // Start a new epoch, because failed batches leave a gap in the sequence numbers.
-        init_producer(sender, sender.next_sequences()).await;
+        init_producer(sender).await;
     }
     if held.is_empty() {
         return;
@@ -136,31 +133,6 @@ async fn end_transaction(sender: &Rc<BatchSender>, accumulator: &mut Accumulator
     } += 1;
     // Records that became due in the meantime were delayed by the cluster.
     accumulator.held_back = true;
-}
-
-/// Requests a new producer ID from the broker at `address`.
-async fn request_producer_id(
-    address: &str,
-    settings: &Settings,
-) -> Result<model::Producer, String> {
-    let until = clock::now() + PRODUCER_ID_TIMEOUT;
-    let mut connection = Connection::open(address, settings).await?;
-    let (error, response) = loop {
-        let response: InitProducerIdResponse =
-            connection.request(&InitProducerIdRequest::default()).await?;
-        let error = ErrorCode::from_code(response.error_code);
-        if !error.is_retriable() || clock::now() > until {
-            break (error, response);
-        }
-        timer::sleep(RETRY).await;
-    };
-    match error {
-        ErrorCode::None => Ok(model::Producer {
-            id: model::ProducerId(response.producer_id),
-            epoch: response.producer_epoch,
-        }),
-        error => Err(connection.refusal("IdempotentWrite", "to the cluster", error).into()),
-    }
 }
 
 /// The producer's next wake-up time after `now`. It is a multiple of `TICK`, so that all producers

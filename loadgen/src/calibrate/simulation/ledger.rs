@@ -122,6 +122,8 @@ pub(super) struct Ledger {
     pub(super) batches: u64,
     pub(super) batch_bytes: u64,
     pub(super) retries: u64,
+    pub(super) highest_epoch: i16,
+    pub(super) rejected_connections: u64,
     pub(super) retried_records: u64,
     /// The offsets that retention or compaction has removed, whatever they held.
     pub(super) removed_offsets: u64,

@@ -52,6 +52,10 @@ impl Log {
         });
     }
 
+    pub(super) fn newest_first(&self) -> impl Iterator<Item = RecordBatch<'_>> {
+        self.batches.iter().rev().map(|batch| RecordBatch::split_first(&batch.bytes).unwrap().0)
+    }
+
     pub(super) fn append_foreign(&mut self, replicated_at: f64) {
         let mut builder = BatchBuilder::default();
         builder.begin(0);

@@ -5,9 +5,11 @@
 
 mod catalog;
 mod clean_up;
+mod connection_rate;
 mod coordinator;
 mod experiments;
 mod gates;
+mod idempotence;
 mod lag;
 mod ledger;
 mod link;
@@ -15,6 +17,7 @@ mod log;
 mod losses;
 mod oracle;
 mod peaks;
+mod producer_state;
 mod scenario;
 mod slow_runs;
 mod stub;

@@ -65,6 +65,10 @@ pub(super) struct Cluster {
     /// The time after the first record at which every group rebalances.
     pub(super) rebalance_at: Option<f64>,
     pub(super) batch_fault: Option<BatchFault>,
+    /// The error for a gap in a producer's sequence numbers. Without it, the stub accepts a gap.
+    pub(super) gap_error: Option<model::ErrorCode>,
+    /// The SASL authentications that the cluster admits in any second.
+    pub(super) connections_per_s: Option<usize>,
     /// What the metrics page reports.
     pub(super) metrics: Option<Metrics>,
     /// The additional time that the last broker takes for each response.

@@ -4,6 +4,7 @@ use super::catalog::Catalog;
 use super::coordinator::Group;
 use super::ledger::{Assignment, Commit, JITTER, Ledger, Record, nanos, now};
 use super::log::{Log, Read};
+use super::producer_state;
 use super::scenario::{BatchFault, Cleanup, Cluster};
 use crate::workers::reread;
 use model::{ErrorCode, LeaderEpoch, Marker, Offset, Producer, ProducerId, RecordBatch, TopicRef};
@@ -76,6 +77,8 @@ pub(super) struct Stub {
     pub(super) ledgers: RefCell<Vec<Ledger>>,
     run: RefCell<Run>,
     appended: Rc<Notify>,
+    /// The times at which connections were authenticated.
+    admissions: RefCell<Vec<f64>>,
     /// The earliest time at which the next assignment may begin.
     next_assignment: Cell<f64>,
     pub(super) catalog: RefCell<Catalog>,
@@ -97,6 +100,7 @@ impl Stub {
             ledgers: RefCell::new(vec![Ledger::default()]),
             run: RefCell::default(),
             appended: Rc::default(),
+            admissions: RefCell::default(),
             next_assignment: Cell::new(0.0),
             catalog: RefCell::default(),
         })
@@ -182,6 +186,8 @@ impl Stub {
             ApiKey::Produce => return self.produce(body, version, peer, out),
             ApiKey::Fetch => return Some(self.fetch(body, version, peer, out).await),
             ApiKey::ApiVersions => api_versions(&self.cluster).encode(out, version),
+            ApiKey::SaslHandshake => SaslHandshakeResponse::default().encode(out, version),
+            ApiKey::SaslAuthenticate => self.authenticate().encode(out, version),
             ApiKey::Metadata => self.metadata(request!()).encode(out, version),
             ApiKey::DescribeConfigs => self.settings().encode(out, version),
             ApiKey::CreateTopics | ApiKey::DeleteTopics | ApiKey::DeleteGroups => {
@@ -251,6 +257,18 @@ impl Stub {
             (entry.name, entry.value) = (name.to_owned(), Some(value.to_owned()));
         }
         response
+    }
+
+    fn authenticate(&self) -> SaslAuthenticateResponse {
+        let mut admissions = self.admissions.borrow_mut();
+        admissions.retain(|at| now() < at + 1.0);
+        if self.cluster.connections_per_s.is_none_or(|limit| admissions.len() < limit) {
+            admissions.push(now());
+            return SaslAuthenticateResponse::default();
+        }
+        self.ledger().rejected_connections += 1;
+        let error_message = Some("[id]: Too many connects".to_owned());
+        SaslAuthenticateResponse { error_code: 58, error_message, ..Default::default() }
     }
 
     fn end_transaction(&self, request: &EndTxnRequest) -> EndTxnResponse {
@@ -369,15 +387,22 @@ impl Stub {
         peer: &Peer,
         (replicated, arrival): (f64, f64),
     ) -> ProduceResult {
+        let batch = RecordBatch::split_first(bytes).unwrap().0;
+        let check = |error| producer_state::check(batch, self.log(partition).newest_first(), error);
+        if let Some(result) = self.cluster.gap_error.and_then(check) {
+            return result;
+        }
         let base_offset = self.log(partition).end;
         let records = self.enter(partition, bytes, peer);
         let (mut run, mut ledger) = (self.run.borrow_mut(), self.ledger());
         run.start.get_or_insert(ledger.records[0].scheduled);
+        ledger.highest_epoch = ledger.highest_epoch.max(batch.producer_epoch());
         run.received_batches += 1;
         let mut fault = self.cluster.batch_fault.filter(|_| run.received_batches % 11 == 0);
         // As in Kafka, an idempotent producer's batch must not overtake one that is being retried.
-        let batch = RecordBatch::split_first(bytes).unwrap().0;
-        if self.cluster.batch_fault == Some(BatchFault::RejectRetriably) && batch.producer_id() >= 0
+        if self.cluster.batch_fault == Some(BatchFault::RejectRetriably)
+            && self.cluster.gap_error.is_none()
+            && batch.producer_id() >= 0
         {
             let next = run.sequences.entry((partition, batch.producer_id())).or_default();
             match fault {

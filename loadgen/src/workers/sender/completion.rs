@@ -22,6 +22,9 @@ const MAY_BE_STORED: [ErrorCode; 4] = [
     ErrorCode::NotEnoughReplicasAfterAppend,
     ErrorCode::KafkaStorageError,
 ];
+/// Errors for a batch whose sequence number does not follow the last one that the leader knows.
+const SEQUENCE_GAP: [ErrorCode; 2] =
+    [ErrorCode::OutOfOrderSequenceNumber, ErrorCode::UnknownProducerId];
 
 impl BatchSender {
     /// Queues a batch for a retry, or fails it if its delivery timeout has passed or the run is
@@ -113,7 +116,18 @@ impl BatchSender {
             && self.may_retry(&batch)
         {
             self.retry(batch, false);
-        } else if error == ErrorCode::OutOfOrderSequenceNumber && self.identity.borrow().is_some() {
+        } else if self.sequences.is_some()
+            && self.transactions.is_none()
+            && SEQUENCE_GAP.contains(&error)
+        {
+            // The retry of an earlier batch may still close the gap. Without one, nothing can.
+            self.update_sequences(|sequences| sequences.on_out_of_order(batch.slot));
+            if batch.was_oldest {
+                self.update_sequences(|sequences| sequences.on_gap(batch.slot));
+                self.outcome.borrow_mut().sequences[batch.slot].has_new_epoch = true;
+            }
+            self.retry_or_fail(batch, &error.name(), false);
+        } else if error == ErrorCode::OutOfOrderSequenceNumber && self.transactions.is_some() {
             // An earlier batch of this partition is being retried, so retry this one too.
             self.retry_or_fail(batch, &error.name(), false);
         } else if error.is_retriable() {
@@ -197,6 +211,7 @@ impl BatchSender {
     /// Counts and times a batch that the cluster stored at `offset`, which is -1 with `acks=0`.
     pub(super) fn acknowledge(&self, batch: SealedBatch, offset: i64, sent_at: Nanos, now: Nanos) {
         self.note_stall(&batch, now, true);
+        self.update_sequences(|sequences| sequences.on_stored(batch.slot));
         let window = self.producer.progress.window();
         let timed = !self.producer.args.without_timing;
         let mut outcome = self.outcome.borrow_mut();

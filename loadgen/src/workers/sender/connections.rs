@@ -6,7 +6,7 @@ use super::{
 use crate::workers::batches::SealedBatch;
 use crate::workers::events::Step;
 use crate::workers::transaction::{PRODUCE_VERSION_V2, Transactions};
-use client::{Connection, Stream, receive_frame};
+use client::{ClientError, Connection, Stream, receive_frame};
 use model::TopicRef;
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::clock::{self, Nanos};
@@ -62,8 +62,30 @@ impl BatchSender {
         }
     }
 
-    pub(super) async fn connect(self: &Rc<Self>, lane: &Rc<Lane>) -> Result<(), String> {
-        let mut connection = Connection::open(&lane.address, &self.producer.args.client()).await?;
+    /// Connects to every reachable leader.
+    pub(in crate::workers) async fn connect_all(self: &Rc<Self>) {
+        let lanes = self.lanes.borrow().clone();
+        for lane in &lanes {
+            // The sender retries an unreachable leader when it has a batch for it.
+            let _ = self.connect(lane).await;
+        }
+    }
+
+    /// Connects to a leader, unless it has a connection.
+    async fn connect(self: &Rc<Self>, lane: &Rc<Lane>) -> Result<(), String> {
+        if lane.link.borrow().is_none() {
+            let connection = Connection::open(&lane.address, &self.producer.args.client()).await?;
+            self.attach(lane, connection)?;
+        }
+        Ok(())
+    }
+
+    /// Sends a leader's batches on this connection, and handles its responses in a new task.
+    pub(super) fn attach(
+        self: &Rc<Self>,
+        lane: &Rc<Lane>,
+        mut connection: Connection,
+    ) -> Result<(), ClientError> {
         let version = connection.version(ApiKey::Produce, PRODUCE_VERSION_V2 - 1)?;
         let (socket, mut buffer, mut pool) = connection.take_receiver();
         let mine = Rc::as_ptr(&socket);
@@ -182,9 +204,7 @@ impl BatchSender {
                 timer::sleep_until(lane.throttled_until.get()).await;
                 continue;
             }
-            if lane.link.borrow().is_none()
-                && let Err(why) = self.connect(&lane).await
-            {
+            if let Err(why) = self.prepare(&lane).await {
                 self.expire(&lane, &why);
                 timer::sleep(RETRY).await;
                 self.refresh().await;
@@ -222,6 +242,12 @@ impl BatchSender {
             }
         }
         lane.sending.set(false);
+    }
+
+    /// Gets the producer ID and the connection that a request to this leader needs.
+    async fn prepare(self: &Rc<Self>, lane: &Rc<Lane>) -> Result<(), String> {
+        self.renew_producer_id(lane).await?;
+        self.connect(lane).await
     }
 
     async fn until_room_for_request(&self, lane: &Lane) {

@@ -6,14 +6,16 @@
 
 mod completion;
 mod connections;
+mod producer_id;
 
 use crate::workers::batch_sizing::BatchSizer;
-use crate::workers::batch_writer::{BatchBytes, Idempotence};
+use crate::workers::batch_writer::BatchBytes;
 use crate::workers::batches::{PartitionQueue, SealedBatch};
 use crate::workers::in_flight::InFlightWindow;
 use crate::workers::leaders::KnownLeaders;
 use crate::workers::producer::{Producer, ProducerOutcome, SlotNumbers};
 use crate::workers::progress::{Interval, Kind};
+use crate::workers::sequences::Sequences;
 use crate::workers::stalls::StallTracker;
 use crate::workers::transaction::Transactions;
 use client::Connection;
@@ -70,19 +72,11 @@ struct Link {
     version: i16,
 }
 
-/// The identity of an idempotent producer.
-pub(super) struct ProducerIdentity {
-    pub(super) producer: model::Producer,
-    /// For each partition, the number of the record that has Kafka's sequence number 0 in this
-    /// producer epoch.
-    pub(super) sequences_from: Vec<u64>,
-}
-
 /// A producer's queued and in-flight batches, with its connections to the leaders.
 pub(super) struct BatchSender {
     pub(super) producer: Producer,
-    /// The producer ID and epoch, if the producer is idempotent.
-    pub(super) identity: RefCell<Option<ProducerIdentity>>,
+    /// `None` unless the producer is idempotent.
+    sequences: Option<RefCell<Sequences>>,
     pub(super) transactions: Option<Transactions>,
     /// A batch has failed, so the current transaction must abort.
     pub(super) must_abort: Cell<bool>,
@@ -114,14 +108,15 @@ pub(super) struct BatchSender {
 }
 
 impl BatchSender {
-    /// Connects to every reachable leader.
-    pub(super) async fn open(producer: Producer) -> Rc<Self> {
+    pub(super) fn new(producer: Producer) -> Rc<Self> {
         let transactions = producer.args.is_transactional().then(|| {
             let Producer { args, bootstrap, run, seed, number, .. } = &producer;
             Transactions::new(args, bootstrap, *run, *seed, *number)
         });
         let sender = Rc::new(Self {
-            identity: RefCell::default(),
+            sequences: producer.args.is_idempotent().then(|| {
+                RefCell::new(Sequences::new(producer.layout.slots(), transactions.is_some()))
+            }),
             in_flight_windows: RefCell::new(match producer.args.is_idempotent() {
                 true => vec![InFlightWindow::default(); producer.layout.slots()],
                 false => Vec::new(),
@@ -164,11 +159,6 @@ impl BatchSender {
             producer,
         });
         sender.assign_lanes();
-        let lanes = sender.lanes.borrow().clone();
-        for lane in &lanes {
-            // The sender retries an unreachable leader when it has a batch for it.
-            let _ = sender.connect(lane).await;
-        }
         sender
     }
 
@@ -245,16 +235,7 @@ impl BatchSender {
         outcome: &mut ProducerOutcome,
     ) {
         let args = &self.producer.args;
-        let idempotence = self.identity.borrow().as_ref().map(|known| {
-            // Sequence numbers wrap to 0 after `i32::MAX`, as in Kafka.
-            let sequence =
-                (queue.open.first_sequence - known.sequences_from[slot]) & i32::MAX as u64;
-            Idempotence {
-                producer: known.producer,
-                base_sequence: sequence as i32,
-                is_transactional: args.is_transactional(),
-            }
-        });
+        let idempotence = self.sequences.as_ref().and_then(|all| all.borrow().next(slot));
         let (spare, planned) = self.spare.borrow_mut().pop().unwrap_or_default();
         let uncompressed_bytes = queue.open.writer.len();
         let bytes = queue.open.writer.finish(args.compression_type, idempotence, spare);
@@ -268,6 +249,7 @@ impl BatchSender {
             true => bytes.len(),
             false => bytes.len().max(uncompressed_bytes.min(self.sizer.full_bytes)),
         };
+        self.update_sequences(|sequences| sequences.advance(slot, queue.open.planned.len()));
         let batch = queue.seal(slot, bytes, planned, buffered as u64);
         let (bytes, opened) = (batch.bytes.len() as u64, batch.opened);
         outcome.batches += 1;
@@ -396,19 +378,41 @@ impl BatchSender {
         lane.ready_at.set(ready_at);
     }
 
-    /// Whether a partition must wait for the response to its first batch. A leader accepts any
-    /// sequence number from an unknown idempotent producer, and would then reject a retry of an
-    /// earlier one.
-    fn awaits_first_response(&self, slot: usize) -> bool {
-        let is_first = || self.outcome.borrow().sequences[slot].acked == 0;
-        let is_under_way = || {
+    /// Starts every partition at sequence number 0 of this producer ID and epoch.
+    pub(super) fn start_sequences(&self, producer: model::Producer) {
+        self.update_sequences(|sequences| sequences.start_all(producer));
+    }
+
+    fn update_sequences(&self, update: impl FnOnce(&mut Sequences)) {
+        if let Some(sequences) = &self.sequences {
+            update(&mut sequences.borrow_mut());
+        }
+    }
+
+    /// Whether the sequence numbers of a partition allow it to send a batch now.
+    fn sequences_allow(&self, slot: usize) -> bool {
+        let is_in_flight = || {
             let lanes = self.lanes.borrow();
             let mut requests = lanes.iter().map(|lane| lane.in_flight.borrow());
             requests.any(|requests| {
                 requests.iter().any(|one| one.batches.iter().any(|batch| batch.slot == slot))
             })
         };
-        self.identity.borrow().is_some() && is_first() && is_under_way()
+        self.sequences.as_ref().is_none_or(|all| all.borrow().may_send(slot, is_in_flight))
+    }
+
+    /// Renumbers the queued batches of a partition that has a gap. None of its batches is in flight.
+    fn start_epoch_if_needed(&self, slot: usize, queue: &mut PartitionQueue) {
+        let Some(sequences) = self.sequences.as_ref().filter(|all| all.borrow().needs_epoch(slot))
+        else {
+            return;
+        };
+        let mut sequences = sequences.borrow_mut();
+        sequences.start_epoch(slot);
+        for batch in &mut queue.sealed {
+            batch.bytes.set_sequence(sequences.next(slot).expect("the epoch has started"));
+            sequences.advance(slot, batch.planned.len());
+        }
     }
 
     /// Whether the oldest unsent batch of a partition may go into a request now, whether or not its
@@ -417,7 +421,7 @@ impl BatchSender {
         let has_room = |window: &InFlightWindow| window.has_room(queue.first_sequence());
         now >= queue.backoff_until
             && self.in_flight_windows.borrow().get(slot).is_none_or(has_room)
-            && !self.awaits_first_response(slot)
+            && self.sequences_allow(slot)
     }
 
     /// The batches of the next request. As in the Java client, one ready batch is enough, and the
@@ -440,12 +444,14 @@ impl BatchSender {
                 if bytes + queue.first_bytes(&self.sizer) > REQUEST_BYTES && !batches.is_empty() {
                     break;
                 }
+                self.start_epoch_if_needed(slot, queue);
                 if queue.sealed.is_empty() {
                     self.seal(slot, queue, &mut self.outcome.borrow_mut());
                 }
-                let batch = queue.sealed.pop_front().expect("a listed slot has a batch");
+                let mut batch = queue.sealed.pop_front().expect("a listed slot has a batch");
                 if let Some(window) = self.in_flight_windows.borrow_mut().get_mut(slot) {
                     window.admit(batch.first_sequence);
+                    batch.was_oldest = window.is_oldest(batch.first_sequence);
                 }
                 bytes += batch.bytes.len();
                 batches.push(batch);
