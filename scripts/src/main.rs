@@ -67,6 +67,7 @@ fn run(verb: Verb) -> Done {
         Verb::Balancing { only, kafka } => operations::balancing(&only, kafka),
         Verb::Alerts { only } => compat::alerts::run(&only),
         Verb::Fidelity { java } => compat::fidelity::run(java),
+        Verb::Zookeeper { programs } => compat::zookeeper::run(programs.as_deref()),
         Verb::Quotas { programs } => compat::quotas::run(programs.as_deref()),
         Verb::Tiered { programs } => compat::tiered::run(programs.as_deref()),
         Verb::Fuzz { only, seconds } => check::fuzz::run(&only, seconds),

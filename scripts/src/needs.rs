@@ -62,6 +62,7 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
             let sources = RELEASES.map(|commit| tool(move || crates::of_commit(commit)));
             sources.into_iter().chain([clients()]).collect()
         }
+        Verb::Zookeeper { .. } => vec![tool(|| kafka::libs_of(kafka::LAST_WITH_ZOOKEEPER))],
         Verb::Differential { .. } => vec![newest_kafka()],
         Verb::Chaos { .. } => {
             vec![clients(), tool(|| franz_go::build_witness(&suites::franz_go()?))]

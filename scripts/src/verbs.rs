@@ -123,6 +123,12 @@ pub(crate) enum Verb {
         #[arg(long)]
         java: bool,
     },
+    /// Run loadgen against Apache Kafka 3.9 with ZooKeeper (needs Java and Maven)
+    Zookeeper {
+        /// Use the loadgen of this directory instead of building it
+        #[arg(long, value_name = "DIR", value_parser = existing_path)]
+        programs: Option<PathBuf>,
+    },
     /// Compare the rates that real clients reach under quotas on Weir and Apache Kafka (needs Java and Maven)
     Quotas {
         /// Use the weir of this directory instead of building it

@@ -18,7 +18,7 @@ pub(crate) enum Part {
     Backends,
     /// The tests that compare times, such as the delay that one client causes for others
     Timing,
-    /// The tests of loadgen that need the whole machine: faults, stalls, overload and the comparison with librdkafka
+    /// The tests of loadgen that need the whole machine: faults, stalls, overload, the comparison with librdkafka, and Kafka 3 with ZooKeeper
     Loadgen,
     /// `cargo install` and the release archive, each running the main job, and the container image, with its push to a local registry
     Install,
@@ -115,7 +115,9 @@ impl Part {
         match self {
             Self::Backends => vec![Step::Backends, Step::PowerCut],
             Self::Timing => vec![Step::Timing],
-            Self::Loadgen => vec![Step::Loadgen, Xtask(&["fidelity"], &["python3"])],
+            Self::Loadgen => {
+                vec![Step::Loadgen, Xtask(&["fidelity"], &["python3"]), Xtask(&["zookeeper"], JAVA)]
+            }
             Self::Simulations => vec![Step::Simulations],
             Self::Install => vec![
                 Xtask(&["install-test"], &["git"]),

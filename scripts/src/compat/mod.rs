@@ -24,3 +24,4 @@ pub(crate) mod shadow;
 pub(crate) mod suite_sources;
 pub(crate) mod suites;
 pub(crate) mod tiered;
+pub(crate) mod zookeeper;

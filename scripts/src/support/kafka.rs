@@ -12,6 +12,8 @@ use testkit::free_address;
 pub(crate) const VERSION: &str = "4.1.0";
 /// The newest Kafka version, against which Weir is benchmarked.
 pub(crate) const NEWEST: &str = "4.4.0";
+/// The newest Kafka version that runs with ZooKeeper.
+pub(crate) const LAST_WITH_ZOOKEEPER: &str = "3.9.2";
 
 /// Returns the directory of the jars of `VERSION`. The first call downloads them.
 ///
