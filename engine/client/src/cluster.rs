@@ -11,11 +11,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::messages::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
-    DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse, FindCoordinatorRequest,
-    FindCoordinatorResponse, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse,
-    ListOffsetsTopic, Message, MetadataRequest, MetadataRequestTopic, MetadataResponse,
-    OffsetFetchGroup, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
+    FindCoordinatorRequest, FindCoordinatorResponse, ListOffsetsPartition, ListOffsetsRequest,
+    ListOffsetsResponse, ListOffsetsTopic, Message, MetadataRequest, MetadataRequestTopic,
+    MetadataResponse, OffsetFetchGroup, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
     OffsetFetchTopicResponse,
 };
 
@@ -576,56 +574,6 @@ pub async fn describe(
     let leaders: Option<Vec<_>> = partitions.iter().map(|p| address(p.leader_id)).collect();
     let leaders = leaders.filter(|leaders| found.error_code == 0 && !leaders.is_empty());
     Ok(leaders.map(|leaders| TopicView { name: topic.to_owned(), leaders }))
-}
-
-/// Creates a topic and waits up to 10 s until every partition has a leader.
-///
-/// # Errors
-/// The request fails or is rejected, or the wait times out.
-pub async fn create(
-    connection: &mut Connection,
-    topic: &str,
-    partitions: i32,
-    replication_factor: i16,
-    configs: Vec<CreatableTopicConfig>,
-) -> Result<TopicView, ClientError> {
-    let new = CreatableTopic {
-        name: topic.to_owned(),
-        num_partitions: Some(partitions),
-        replication_factor: Some(replication_factor).filter(|factor| *factor != -1),
-        configs,
-        ..Default::default()
-    };
-    let request =
-        CreateTopicsRequest { topics: vec![new], timeout_ms: 30_000, validate_only: false };
-    let response: CreateTopicsResponse = connection.request(&request).await?;
-    if let Some(result) = response.topics.first().filter(|result| result.error_code != 0) {
-        let error = ErrorCode::from_code(result.error_code);
-        let refused = connection.refusal("Create", &format!("topic {topic}"), error);
-        let why = result.error_message.as_deref().unwrap_or_default();
-        return Err(refused.followed_by(format!(" {why}").trim_end()));
-    }
-    for _ in 0..100 {
-        if let Some(view) = describe(connection, topic).await? {
-            return Ok(view);
-        }
-        timer::sleep(Duration::from_millis(100)).await;
-    }
-    Err(ErrorKind::Unavailable.with(format!("topic {topic} has no leaders after 10 s")))
-}
-
-/// Sends DeleteTopics for a topic, ignoring the error code in the response.
-///
-/// # Errors
-/// The broker does not respond.
-pub async fn delete(connection: &mut Connection, topic: &str) -> Result<(), ClientError> {
-    let state = DeleteTopicState { name: Some(topic.to_owned()), ..Default::default() };
-    let request = DeleteTopicsRequest {
-        topics: vec![state],
-        topic_names: vec![topic.to_owned()],
-        timeout_ms: 30_000,
-    };
-    connection.request::<_, DeleteTopicsResponse>(&request).await.map(drop)
 }
 
 /// Fetches the latest offset of each partition from its leader. Partitions with an error are

@@ -37,8 +37,8 @@ mod writer;
 
 pub use client_file::{connection_properties, is_security_setting, parse_client_file};
 pub use cluster::{
-    Cluster, Node, TopicView, committed_offsets, create, delete, describe, end_offsets,
-    find_coordinator, open_any, start_offsets,
+    Cluster, Node, TopicView, committed_offsets, describe, end_offsets, find_coordinator, open_any,
+    start_offsets,
 };
 pub use connect::{is_refused, listens};
 pub use connection::{Connection, receive_frame};
