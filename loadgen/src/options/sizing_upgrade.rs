@@ -20,30 +20,31 @@ pub(super) fn of_scenario(options: &mut Map<String, Value>) -> Option<String> {
 /// Removes the flag from the inputs of a plan. If its producers compressed batches that they filled
 /// by uncompressed size, the plan gets a note, and its validations no longer apply.
 pub(super) fn of_plan(mut plan: Value) -> Value {
-    let has_changed =
-        |options: &Value| options[OPTION] == UNCOMPRESSED && options["compression-type"] != "none";
-    let is_measured_differently = has_changed(&plan["measured"]["options"]);
-    let is_planned_differently = has_changed(&plan["options"]);
-    let obeyed = format!("--{OPTION}=compressed");
+    let is_planned_differently =
+        plan["options"][OPTION] == UNCOMPRESSED && plan["options"]["compression-type"] != "none";
+    let is_other =
+        |flag: &Value| !flag.as_str().is_some_and(|it| it.starts_with(&format!("--{OPTION}=")));
     if let Some(asked) = plan["asked"].as_array_mut() {
-        asked.retain(|flag| *flag != obeyed);
+        asked.retain(is_other);
+    }
+    // The load of a stored run keeps its own sizing, so that its costs are read correctly.
+    if let Some(measured) = plan.get_mut("measured").filter(|one| one.is_object()) {
+        let sizing = measured["options"].as_object_mut().and_then(|all| all.remove(OPTION));
+        measured["has_uncompressed_batch_size"] = (sizing != Some("compressed".into())).into();
     }
     let validations = plan.get_mut("validation").and_then(Value::as_object_mut);
     for validation in validations.into_iter().flat_map(Map::values_mut) {
         if let Some(clients) = validation.get_mut("clients").and_then(Value::as_array_mut) {
-            clients.retain(|flag| *flag != obeyed);
+            clients.retain(is_other);
             clients.extend(
                 is_planned_differently.then(|| format!("--{OPTION}={UNCOMPRESSED}").into()),
             );
         }
     }
-    if is_measured_differently || is_planned_differently {
+    if is_planned_differently {
         let mut notes = plan["upgrade_notes"].as_array().cloned().unwrap_or_default();
-        let remedy = if is_measured_differently { "; omit --from to measure again" } else { "" };
-        notes.push(
-            format!("The stored plan filled batches by uncompressed size. {CHANGE}{remedy}.")
-                .into(),
-        );
+        notes
+            .push(format!("The stored plan filled batches by uncompressed size. {CHANGE}.").into());
         plan["upgrade_notes"] = notes.into();
     }
     plan

@@ -18,7 +18,7 @@ pub(crate) fn read(path: &Path) -> Result<Value, String> {
     let found = inside.iter().find(|file| file.exists()).unwrap_or(&inside[0]);
     let text = text_file::read(if path.is_dir() { found } else { path });
     let plan = text.and_then(|text| serde_json::from_str(&text).map_err(|error| error.to_string()));
-    let plan = plan.and_then(current).map(sizing_upgrade::of_plan);
+    let plan = plan.and_then(current);
     plan.map_err(|why| format!("--from {}: {why}", path.display()))
 }
 
@@ -40,19 +40,8 @@ fn from_format_2(mut plan: Value) -> Value {
         let cause = if found["factors"].is_null() { "cluster" } else { "unknown" };
         let miss = |reason| json!({ "cause": cause, "reason": reason });
         found["missed"] = words(&found["missed"]).map(miss).collect();
-        found["clients"] = without_batch_sizing(&found["clients"]);
     }
-    plan["asked"] = without_batch_sizing(&plan["asked"]);
-    if let Some(measured) = plan.get_mut("measured").filter(|one| one.is_object()) {
-        let sizing = measured["options"].as_object_mut().and_then(|all| all.remove("batch-sizing"));
-        measured["has_uncompressed_batch_size"] = (sizing != Some("compressed".into())).into();
-    }
-    plan
-}
-
-/// `--batch-size` always counts compressed bytes. The load of a stored run has its own sizing.
-fn without_batch_sizing(flags: &Value) -> Value {
-    words(flags).filter(|flag| !flag.starts_with("--batch-sizing=")).collect()
+    sizing_upgrade::of_plan(plan)
 }
 
 /// Whether the stored field `validated` rests on runs at the planned load. Before format 3, it was
