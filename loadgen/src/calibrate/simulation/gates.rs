@@ -101,19 +101,27 @@ fn check(seed: u64, (command, json): (&str, &str), defect: Defect, denied: &'sta
     assert_eq!(agreed_gate(&ended, json), expected, "{line} with {defect:?}, {denied:?}: {reason}");
 }
 
-/// Successive seeds give each command each defect, first without and then with all permissions.
-fn check_seed(seed: u64) {
-    let at = |count: usize| seed as usize % count;
-    let is_allowed = at(2 * COMMANDS.len() * DEFECTS.len()) >= COMMANDS.len() * DEFECTS.len();
-    let denied = if is_allowed { &[] } else { READ_AND_WRITE };
-    check(seed, COMMANDS[at(COMMANDS.len())], DEFECTS[at(DEFECTS.len())], denied);
+#[test]
+#[ignore = "many seeds: cargo xtask check --long --parts simulations"]
+fn outputs_of_every_command_agree_and_only_a_healthy_cluster_passes() {
+    // Successive seeds give each command each defect, first without and then with all permissions.
+    let pairs = COMMANDS.len() * DEFECTS.len();
+    let one = |seed: u64| {
+        let at = |count: usize| seed as usize % count;
+        let denied = if at(2 * pairs) < pairs { READ_AND_WRITE } else { &[] };
+        check(seed, COMMANDS[at(COMMANDS.len())], DEFECTS[at(DEFECTS.len())], denied);
+    };
+    testkit::seeds::run_seeds("loadgen_gates", 2 * pairs as u64, one, |(): &mut (), ()| {});
 }
 
 #[test]
 #[ignore = "slow: cargo xtask check"]
-fn outputs_of_every_command_agree_and_only_a_healthy_cluster_passes() {
-    let seeds = (COMMANDS.len() * DEFECTS.len()) as u64;
-    testkit::seeds::run_seeds("loadgen_gates", seeds, check_seed, |(): &mut (), ()| {});
+fn every_experiment_passes_with_read_and_write_unless_records_vanish_or_an_objective_is_missed() {
+    for command in &COMMANDS[1..] {
+        for defect in [Defect::None, Defect::RemovedRecords, Defect::MissedObjective] {
+            check(1, *command, defect, READ_AND_WRITE);
+        }
+    }
 }
 
 #[test]
