@@ -2,6 +2,7 @@
 
 use crate::exit::Failure;
 use crate::redaction;
+use crate::terminal::warn_once;
 use clap::builder::ValueParser;
 use clap::{ArgAction, ArgMatches, Command};
 use std::collections::BTreeMap;
@@ -9,6 +10,9 @@ use std::ffi::{OsStr, OsString};
 
 /// The options that the user may repeat although they have one value, because every file is read.
 const FILES: [&str; 3] = ["scenario", "driver", "workload"];
+/// The options whose last value applies, with a warning. Scripts append them to a given command in
+/// order to shorten or lengthen its run, which changes neither the load nor the objectives.
+const LENGTHS: [&str; 2] = ["warmup", "duration"];
 /// The value name of the options that collect settings, each of which has one value.
 const SETTING: &str = "KEY=VALUE";
 
@@ -40,11 +44,17 @@ fn check_matches(command: &Command, matches: &ArgMatches) -> Result<(), Failure>
         }
         let values =
             matches.try_get_raw(arg.get_id().as_str()).ok().flatten().into_iter().flatten();
-        let mut first = BTreeMap::<String, &OsStr>::new();
+        let mut last = BTreeMap::<String, &OsStr>::new();
         for value in values {
             let text = value.to_string_lossy();
             let key = text.split_once('=').filter(|_| is_setting).map_or("", |(key, _)| key);
-            if *first.entry(key.to_owned()).or_insert(value) != value {
+            let earlier = last.insert(key.to_owned(), value).filter(|earlier| *earlier != value);
+            if let Some(earlier) = earlier.filter(|_| LENGTHS.contains(&name)) {
+                warn_once(&format!(
+                    "--{name} {text} replaces the earlier --{name} {}",
+                    earlier.display()
+                ));
+            } else if earlier.is_some() {
                 let key = if is_setting {
                     format!(" {}", redaction::property_name(key))
                 } else {
@@ -65,6 +75,7 @@ fn check_matches(command: &Command, matches: &ArgMatches) -> Result<(), Failure>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::terminal::warnings;
 
     fn refusal(line: &[&str]) -> Option<String> {
         let words: Vec<OsString> = line.iter().map(OsString::from).collect();
@@ -81,6 +92,13 @@ mod tests {
         for name in &names {
             let line = ["loadgen".to_owned(), format!("--{name}=1"), format!("--{name}=2")];
             let matches = parser.try_get_matches_from_mut(line).unwrap();
+            if LENGTHS.contains(name) {
+                check_matches(command, &matches).unwrap();
+                assert!(
+                    warnings().contains(&format!("--{name} 2 replaces the earlier --{name} 1"))
+                );
+                continue;
+            }
             let why = check_matches(command, &matches).expect_err(name).message;
             assert!(why.starts_with(&format!("--{name} is given twice")), "{why}");
         }
@@ -88,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn every_option_of_every_command_refuses_a_second_value() {
+    fn no_option_of_any_command_takes_a_second_value_silently() {
         assert!(check_options(&crate::cli::command()) > 500);
     }
 
