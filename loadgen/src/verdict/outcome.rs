@@ -15,10 +15,11 @@ const THROTTLED_MIN: f64 = 0.05;
 /// What keeps a valid run that met its objectives from passing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reservation {
+    /// Records may be lost. This comes first, so that no lesser failure hides it.
+    NotVerified,
     /// The consumers' simulated processing time was too long for the rate.
     SlowConsumers,
     WatchedGroupBehind,
-    NotVerified,
     WatchedGroupUnknown,
 }
 
@@ -31,9 +32,9 @@ impl RunResult {
         let watched = watched.map(|group| group.trend);
         let is_unverified = !self.lag.groups.is_empty() && !self.verification.complete;
         let all = [
+            (Reservation::NotVerified, is_unverified),
             (Reservation::SlowConsumers, self.has_unexplained_lag() && !limits("lag.")),
             (Reservation::WatchedGroupBehind, watched == Some(LagTrend::Growing)),
-            (Reservation::NotVerified, is_unverified),
             (Reservation::WatchedGroupUnknown, watched == Some(LagTrend::Unknown)),
         ];
         all.into_iter().find_map(|(reservation, applies)| applies.then_some(reservation))

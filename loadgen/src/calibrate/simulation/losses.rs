@@ -61,7 +61,7 @@ fn removed_records_never_pass_if_the_topic_settings_are_unknown() {
     let denied = &[ApiKey::DescribeConfigs][..];
     assert_eq!(run(None, denied, "--reread")["exit_code"], 0, "a healthy run needs no settings");
     for cleanup in [Some(Cleanup::Delete), Some(Cleanup::Compact)] {
-        for flags in ["--late-groups 1 --late-after 3s", "--reread"] {
+        for flags in ["--late-groups 1 --late-after 3s", "--reread --consumer-delay 15ms"] {
             assert_eq!(run(cleanup, &[], flags)["exit_code"], 3);
             let result = run(cleanup, denied, flags);
             assert_eq!(lost_and_causes(&result), (0, vec!["unexplained"]));
