@@ -293,10 +293,7 @@ async fn measure_and_leave(
     let mut ready = Ready::of(args, target, created, session).await?;
     let args = Arc::clone(&ready.args);
     let progress = Arc::clone(&ready.job.progress);
-    let mut workers = match &args.agents {
-        None => Workers::Local(WorkerPool::start(ready.job.clone())?),
-        Some(agents) => Workers::Remote(Coordinator::start(ready.job.clone(), agents).await?),
-    };
+    let mut workers = Workers::start(&ready.job).await?;
     until_assigned(&args, &progress, &workers, session).await;
     check_consumers(&progress, &mut workers).await?;
     let watcher = GroupWatcher::start(&args, &ready.job.layout, &ready.job.servers).await;
@@ -427,12 +424,7 @@ async fn watch(
                 monitor.notes.extend(end.err());
                 workers.settle(monitor.start_duration());
             }
-            let refused = || progress.refused().cloned().map(AbortReason::Refused);
-            let interrupted = || session.is_interrupted().then_some(AbortReason::Interrupted);
-            if cut.is_none()
-                && let Some(why) = interrupted()
-                    .or_else(refused)
-                    .or_else(|| liveness.gone().map(AbortReason::Unreachable))
+            if let Some(why) = abort_reason(progress, session, &liveness).filter(|_| cut.is_none())
             {
                 let now = clock::now();
                 cut = Some((now, why));
@@ -469,6 +461,16 @@ async fn watch(
     }
 }
 
+fn abort_reason(
+    progress: &Progress,
+    session: &Session,
+    liveness: &LivenessProbe,
+) -> Option<AbortReason> {
+    (session.is_interrupted().then_some(AbortReason::Interrupted))
+        .or_else(|| progress.refused().cloned().map(AbortReason::Refused))
+        .or_else(|| liveness.gone().map(AbortReason::Unreachable))
+}
+
 /// The actual measurement window. It is the planned one, except that it ends at the abort time of
 /// an aborted run, and at the current time for a run with `--num-records`.
 fn measured_window(args: &Args, planned: Window, aborted_at: Option<Nanos>) -> Window {
@@ -486,6 +488,13 @@ pub(crate) enum Workers {
 }
 
 impl Workers {
+    async fn start(job: &Job) -> Result<Self, Failure> {
+        Ok(match &job.args.agents {
+            None => Self::Local(WorkerPool::start(job.clone())?),
+            Some(agents) => Self::Remote(Coordinator::start(job.clone(), agents).await?),
+        })
+    }
+
     fn consumers_gone(&self) -> bool {
         match self {
             Self::Local(crew) => crew.consumers_gone(),

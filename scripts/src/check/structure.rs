@@ -12,7 +12,7 @@ const CIRCLES: &[(&str, usize)] = &[];
 /// The maximum length of a function in lines, including its signature.
 pub(crate) const FUNCTION_LINES_MAX: usize = 70;
 /// The total number of lines by which a crate's functions may exceed `FUNCTION_LINES_MAX`.
-const LONG_FUNCTIONS: &[(&str, usize)] = &[("engine/runtime", 0), ("loadgen", 46), ("scripts", 2)];
+const LONG_FUNCTIONS: &[(&str, usize)] = &[("engine/runtime", 0), ("loadgen", 45), ("scripts", 2)];
 
 /// The top-level modules of a crate, lowest first. Each may import only those before it. A
 /// listed submodule is a layer of its own.
