@@ -7,7 +7,7 @@ use super::evidence::Evidence;
 use super::offers::Offers;
 use super::resource::Resource;
 use super::search::SIMILAR_PRICE;
-use super::workload::Layout;
+use super::workload::{Layout, Workload};
 use crate::load::unit;
 use config::Config;
 use runtime::random::Random;
@@ -237,4 +237,15 @@ fn settings_are_complete_and_each_reader_gets_only_names_that_it_knows() {
         let config = Config::from_pairs(node.chain(own));
         assert_eq!(config.map(|config| config.warnings), Ok(Vec::new()), "seed {seed}");
     });
+}
+
+#[test]
+fn batch_size_counts_compressed_bytes_with_the_margin_of_the_java_producer() {
+    let records = |flags: &str| {
+        let args = parsed(flags);
+        Workload::of(&args, Some(0.25)).mean.records_per_full_batch()
+    };
+    assert_eq!(records("--record-size 991"), 16.0);
+    assert_eq!(records("--record-size 991 --compression-type zstd"), 59.0);
+    assert_eq!(records("--record-size 20000 --compression-type zstd"), 1.0);
 }

@@ -288,14 +288,3 @@ impl Load {
         }
     }
 }
-
-#[test]
-fn batch_size_counts_compressed_bytes_with_the_margin_of_the_java_producer() {
-    let records = |flags: &str| {
-        let args = super::args::tests::parsed(flags);
-        super::workload::Workload::of(&args, Some(0.25)).mean.records_per_full_batch()
-    };
-    assert_eq!(records("--record-size 991"), 16.0);
-    assert_eq!(records("--record-size 991 --compression-type zstd"), 59.0);
-    assert_eq!(records("--record-size 20000 --compression-type zstd"), 1.0);
-}
