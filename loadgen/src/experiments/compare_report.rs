@@ -110,6 +110,9 @@ impl Comparison {
         } else if rounds < ROUNDS_MIN as usize {
             let why = format!("it has {rounds} of the {ROUNDS_MIN} valid rounds that it needs");
             open(ExitStatus::Inconclusive, &why)
+        } else if super::differences::lacks_tail(&self.compared) {
+            let why = "its runs have too few records for a p90 latency; raise --duration";
+            open(ExitStatus::Inconclusive, why)
         } else if has(Compared::is_inconclusive) {
             open(
                 ExitStatus::Inconclusive,

@@ -35,6 +35,34 @@ const METRICS: [Metric; 9] = [
     ("consumed records/s per group", Measure::Consumed),
 ];
 
+/// The metrics that replace a p99 for which the runs have too few records, the highest first.
+const LOWER_TAILS: [Metric; 4] = [
+    ("produce p95 ms", Measure::Produce("p95")),
+    ("produce p90 ms", Measure::Produce("p90")),
+    ("end-to-end p95 ms", Measure::EndToEnd("p95")),
+    ("end-to-end p90 ms", Measure::EndToEnd("p90")),
+];
+
+/// The metric, followed by those that can replace it.
+fn candidates(metric: Metric) -> impl Iterator<Item = Metric> {
+    let replaces = move |(_, lower): &Metric| {
+        matches!(
+            (metric.1, lower),
+            (Measure::Produce("p99"), Measure::Produce(_))
+                | (Measure::EndToEnd("p99"), Measure::EndToEnd(_))
+        )
+    };
+    std::iter::once(metric).chain(LOWER_TAILS.into_iter().filter(replaces))
+}
+
+/// Whether the runs were timed, but had so few records that only their median latency is known.
+pub(super) fn lacks_tail(compared: &[Compared]) -> bool {
+    let has = |measure| compared.iter().any(|row| row.measure == measure);
+    [Measure::Produce, Measure::EndToEnd].into_iter().any(|latency| {
+        has(latency("p50")) && !candidates(("", latency("p99"))).any(|(_, tail)| has(tail))
+    })
+}
+
 /// Whether a metric is only reported. loadgen's own cost says nothing about the cluster, and it even
 /// rises if a faster cluster responds to more requests.
 fn is_informational(measure: Measure) -> bool {
@@ -172,7 +200,10 @@ pub(super) fn compare_all(pairs: &[[&RunResult; 2]], tolerance: f64) -> Vec<Comp
             .unzip();
         (!a.is_empty()).then_some((metric, [a, b]))
     };
-    let rounds: Vec<Rounds> = METRICS.into_iter().filter_map(rounds).collect();
+    // The first candidate with enough rounds decides, or else the one with the most.
+    let missing = |(_, [a, _]): &Rounds| (ROUNDS_MIN as usize).saturating_sub(a.len());
+    let best = |metric| candidates(metric).filter_map(rounds).min_by_key(missing);
+    let rounds: Vec<Rounds> = METRICS.into_iter().filter_map(best).collect();
     let [mut shown, b_at_worst, b_at_best] =
         [None, Some(0), Some(1)].map(|favoured| compare_with(&rounds, tolerance, favoured));
     for (at, row) in shown.iter_mut().enumerate() {
@@ -243,6 +274,20 @@ mod tests {
             };
             assert_eq!(verdict(Measure::Produce("p50"), open).0, expected);
         }
+    }
+
+    #[test]
+    fn runs_without_a_p99_are_judged_by_their_highest_percentile() {
+        let mut a = RunResult::example();
+        a.latency.produce.p50_ms = Some(10.0);
+        assert!(lacks_tail(&compare_all(&[[&a, &a]; 6], 0.1)));
+        (a.latency.produce.p90_ms, a.latency.produce.p95_ms) = (Some(11.0), Some(12.0));
+        let mut b = a.clone();
+        b.latency.produce.p95_ms = Some(500.0);
+        let all = compare_all(&[[&a, &b]; 6], 0.1);
+        let worse: Vec<_> =
+            all.iter().filter(|row| row.regression).map(|row| row.measure).collect();
+        assert_eq!((worse, lacks_tail(&all)), (vec![Measure::Produce("p95")], false));
     }
 
     #[test]
