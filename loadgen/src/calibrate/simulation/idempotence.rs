@@ -35,6 +35,18 @@ fn idempotent_producer_continues_in_a_new_epoch_after_a_loss() {
 }
 
 #[test]
+fn transactional_producer_aborts_and_continues_after_a_loss() {
+    let cluster = with_gap_error(ErrorCode::OutOfOrderSequenceNumber);
+    let cluster = Cluster { election_at: Some(1.5), brokers: 2, replication_lag: 0.2, ..cluster };
+    let other_flags = "--partitioner round-robin --transaction-duration-ms 1000".to_owned();
+    let scenario = Scenario { acks: "all", partitions: 2, other_flags, ..with(cluster.clone()) };
+    let command = format!("--bootstrap-server {} --rate 200 --drain-timeout 5s", server(0));
+    let (result, ledger) = simulate(1, &command, &scenario, &[cluster]).runs.remove(0);
+    assert!(result["errors"].to_string().contains("OUT_OF_ORDER"), "{}", result["errors"]);
+    assert!(ledger.records.len() > 600, "{} of 800 records were stored", ledger.records.len());
+}
+
+#[test]
 fn rejected_batch_does_not_fail_the_later_batches_of_an_idempotent_producer() {
     let cluster = with_gap_error(ErrorCode::OutOfOrderSequenceNumber);
     let (_, ledger) = verified(Cluster { batch_fault: Some(BatchFault::Reject), ..cluster }, "");

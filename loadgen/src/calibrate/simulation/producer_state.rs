@@ -14,7 +14,8 @@ pub(super) fn check<'b>(
     gap_error: ErrorCode,
 ) -> Option<ProduceResult> {
     assert!(batch.crc_matches() && batch.producer_id() >= 0);
-    let own = log.filter(|stored| stored.producer_id() == batch.producer_id());
+    let own =
+        log.filter(|stored| stored.producer_id() == batch.producer_id() && !stored.is_control());
     let known: Vec<_> = own.take(KNOWN_BATCHES).collect();
     let place = |batch: &RecordBatch<'_>| (batch.producer_epoch(), batch.base_sequence());
     let last = known.first()?;

@@ -127,9 +127,12 @@ impl BatchSender {
                 self.outcome.borrow_mut().sequences[batch.slot].has_new_epoch = true;
             }
             self.retry_or_fail(batch, &error.name(), false);
-        } else if error == ErrorCode::OutOfOrderSequenceNumber && self.transactions.is_some() {
-            // An earlier batch of this partition is being retried, so retry this one too.
-            self.retry_or_fail(batch, &error.name(), false);
+        } else if self.transactions.is_some() && SEQUENCE_GAP.contains(&error) {
+            // Only the coordinator gives this producer a new epoch, after the transaction aborts.
+            match batch.was_oldest || self.must_abort.get() {
+                true => self.fail(batch, &error.name()),
+                false => self.retry_or_fail(batch, &error.name(), false),
+            }
         } else if error.is_retriable() {
             self.retry_or_fail(batch, &error.name(), MAY_BE_STORED.contains(&error));
             return true;
