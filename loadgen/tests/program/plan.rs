@@ -331,6 +331,16 @@ fn runs_on_an_external_cluster_need_a_rate_that_the_user_has_stated() {
         assert_eq!(plan.code, code, "{flags}: {}", plan.stderr);
         assert_eq!(plan.stderr.contains("--max-rate"), code == 1, "{flags}: {}", plan.stderr);
     }
+    let stored = Plan::of_json(&Plan::of("").json, "-b 127.0.0.1:1 --validate --dry-run");
+    assert!(stored.code == 1 && stored.stderr.contains("--max-rate"), "{}", stored.stderr);
+}
+
+#[test]
+fn runs_of_a_plan_keep_the_default_durability() {
+    for flag in ["--topic-config", "--broker-config"] {
+        let plan = Plan::of(&format!("--validate {flag} weir.durability=memory --dry-run"));
+        assert!(plan.code == 1 && plan.stderr.contains("weir.durability"), "{}", plan.stderr);
+    }
 }
 
 #[test]

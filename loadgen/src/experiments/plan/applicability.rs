@@ -96,7 +96,7 @@ fn check_load(run: &Args) -> Result<(), String> {
 }
 
 /// Refuses runs on an external cluster whose rate has no limit that the user has stated.
-fn check_rate_limit(args: &PlanArgs) -> Result<(), String> {
+fn check_rate_limit(args: &PlanArgs, stored: &StoredFlags) -> Result<(), String> {
     if args.run.bootstrap_server.is_none() || args.max_rate.is_some() {
         return Ok(());
     }
@@ -105,7 +105,8 @@ fn check_rate_limit(args: &PlanArgs) -> Result<(), String> {
                     requires --max-rate on an external cluster"
             .to_owned());
     }
-    match is_given("target-rate") || is_given("rate") || args.prometheus.is_some() {
+    // A stored plan does not tell whether its rate was the default.
+    match stored.is_set_now("target-rate") || is_given("rate") || args.prometheus.is_some() {
         true => Ok(()),
         false => Err("--validate runs the planned peak, so it requires --target-rate or \
                       --max-rate on an external cluster"
@@ -113,9 +114,24 @@ fn check_rate_limit(args: &PlanArgs) -> Result<(), String> {
     }
 }
 
+/// Refuses runs that are less durable than the model, and lists the other settings that it lacks.
+fn check_settings(args: &mut PlanArgs) -> Result<(), String> {
+    let settings = args.run.topic_config.iter().chain(&args.run.broker_config);
+    let names = settings.filter_map(|setting| Some(setting.split_once('=')?.0));
+    let names: Vec<&str> = names.filter(|name| *name != "min.insync.replicas").collect();
+    if names.contains(&"weir.durability") {
+        return Err("a plan assumes the default weir.durability; omit the setting".to_owned());
+    }
+    args.notes.extend((!names.is_empty()).then(|| {
+        format!("The runs changed these settings, which the model lacks: {}.", names.join(", "))
+    }));
+    Ok(())
+}
+
 /// Refuses the run options that a measurement cannot use, and completes the others.
-fn for_measuring(args: &mut PlanArgs) -> Result<(), String> {
-    check_rate_limit(args)?;
+fn for_measuring(args: &mut PlanArgs, stored: &StoredFlags) -> Result<(), String> {
+    check_rate_limit(args, stored)?;
+    check_settings(args)?;
     let run = &mut args.run;
     let latency = "its runs measure end-to-end latency, which needs timing and consumers";
     let steady = "its runs have a steady load of a fixed --duration";
@@ -279,7 +295,7 @@ pub(super) fn apply(
         args.read_fanout.get_or_insert(measured.shape.groups);
         args.software.get_or_insert(measured.software());
     }
-    if args.validate { for_measuring(args) } else { for_calculating(args) }?;
+    if args.validate { for_measuring(args, stored) } else { for_calculating(args) }?;
     args.run.check()?;
     check_single(&args.run).map_err(|failure| failure.message)
 }
