@@ -14,11 +14,20 @@ use clap::error::ErrorKind;
 use model::text::{REDACTED, redacted, was_redacted};
 use properties::text_file;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 /// The flags whose value is a file of options.
 const FILES: [&str; 3] = ["--scenario", "--driver", "--workload"];
+
+/// Pairs of a flag and an option that would leave it without effect. The flag overrides a file.
+const RULED_OUT: [(&str, &str); 4] = [
+    ("duration", "num-records"),
+    ("rate", "rate-profile"),
+    ("record-size", "payload-file"),
+    ("payload", "payload-file"),
+];
 
 /// A command line into which the flags from its scenario, driver and workload files were inserted.
 #[derive(Debug)]
@@ -105,7 +114,9 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
             if flag != "--scenario" {
                 flags.extend(omb::name(&text).map(|name| format!("--tag={}={name}", &flag[2..])));
             }
-            for note in notes.into_iter().chain(replacements(&files, &flags, command)) {
+            let removed = remove_ruled_out(&mut flags, &args, command);
+            let replaced = replacements(&files, &flags, command);
+            for note in [notes, removed, replaced].concat() {
                 status!("loadgen: {file}: {note}");
             }
             files.push((file, flags));
@@ -124,6 +135,26 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
     line.splice(at..at, files.iter().flat_map(|(_, flags)| flags).map(OsString::from));
     redaction::register(&line);
     Ok(Expanded { line, files, start: at })
+}
+
+/// Removes the options of a file that a typed flag rules out, and returns a note for each.
+fn remove_ruled_out(
+    flags: &mut Vec<String>,
+    args: &[OsString],
+    command: &clap::Command,
+) -> Vec<String> {
+    let words: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
+    let typed = given::names_in(command, &words);
+    let mut notes = Vec::new();
+    for (name, other) in RULED_OUT.into_iter().filter(|(name, _)| typed.contains(*name)) {
+        // A run's scenario.toml names the constant profile, which leaves the rate in effect.
+        let sets_it = |flag: &mut String| {
+            flag.starts_with(&format!("--{other}=")) && flag != "--rate-profile=constant"
+        };
+        let removed = flags.extract_if(.., sets_it);
+        notes.extend(removed.map(|_| format!("--{name} overrides {other} of this file")));
+    }
+    notes
 }
 
 /// A note for each earlier file in which `flags` replace the value of an option.
@@ -148,8 +179,10 @@ fn replacements(
 /// The JUnit files that a command line or its scenario files name, even if the line does not parse.
 pub(crate) fn junit_files(args: &[OsString]) -> Vec<PathBuf> {
     let of_scenario = |path: String| {
-        let table: toml::Table = text_file::read(path).ok()?.parse().ok()?;
-        Some(table.get("junit")?.as_str()?.to_owned())
+        // Each line is parsed alone, because another one may be invalid.
+        text_file::read(path).ok()?.lines().find_map(|line| {
+            Some(line.parse::<toml::Table>().ok()?.get("junit")?.as_str()?.to_owned())
+        })
     };
     let mut paths = files_of(args, "--junit");
     if paths.is_empty() {
@@ -198,8 +231,11 @@ fn of_toml(text: &str, command: &clap::Command) -> Result<Translation, String> {
     let table = serde_json::to_value(table).map_err(|error| error.to_string())?;
     let mut table = table.as_object().ok_or("expected a table of options")?.clone();
     let mut notes = Vec::from_iter(sizing_upgrade::of_scenario(&mut table));
+    let mut keys = BTreeMap::new();
     for (name, value) in &table {
-        check_key(name, value, command)?;
+        if let Some(other) = keys.insert(check_key(name, value, command)?, name) {
+            return Err(format!("{other} and {name} are names of one option; keep only one"));
+        }
     }
     if table.is_empty() {
         notes.push(
@@ -225,7 +261,8 @@ fn of_toml(text: &str, command: &clap::Command) -> Result<Translation, String> {
 }
 
 /// Refuses a key that is no option of the command, or whose value has the wrong TOML type.
-fn check_key(name: &str, value: &Value, command: &clap::Command) -> Result<(), String> {
+/// Returns the ID of the option.
+fn check_key(name: &str, value: &Value, command: &clap::Command) -> Result<clap::Id, String> {
     let key = redacted(name);
     if value.is_object() {
         return Err(format!(
@@ -248,13 +285,13 @@ fn check_key(name: &str, value: &Value, command: &clap::Command) -> Result<(), S
     let action = option.get_action();
     match value {
         Value::Bool(_) if action.takes_values() => Err(format!("{key} needs a value, not {value}")),
-        Value::Bool(_) => Ok(()),
+        Value::Bool(_) => Ok(option.get_id().clone()),
         _ if !action.takes_values() => Err(format!("{key} must be true or false, without quotes")),
         Value::Array(values) if values.len() > 1 && !matches!(action, ArgAction::Append) => {
             Err(format!("{key} takes one value, not a list; loadgen sweep runs several values"))
         }
         Value::Null => Err(format!("{key} must be a finite number")),
-        _ => Ok(()),
+        _ => Ok(option.get_id().clone()),
     }
 }
 
@@ -306,6 +343,28 @@ mod tests {
     }
 
     #[test]
+    fn flag_overrides_the_option_of_a_file_that_would_leave_it_without_effect() {
+        for (text, flag, stays) in [
+            ("num-records = 9", "--duration 5s", false),
+            ("rate-profile = 'ramp:1..9'", "--throughput=5", false),
+            ("payload-file = 'a'", "--record-size 5", false),
+            ("num-records = 9", "--rate 5", true),
+        ] {
+            let line =
+                expanded("s.toml", text, &format!("loadgen --scenario FILE {flag}")).unwrap();
+            assert_eq!(!line.starts_with("loadgen --scenario"), stays, "{line}");
+        }
+    }
+
+    #[test]
+    fn junit_file_of_an_invalid_scenario_is_found() {
+        let dir = TemporaryDir::new(&std::env::temp_dir(), "scenario").unwrap();
+        let path = dir.path().join("s.toml");
+        std::fs::write(&path, "rate = 10k\njunit = 'j.xml'\n").unwrap();
+        assert_eq!(junit_files(&["--scenario".into(), path.into()]), [Path::new("j.xml")]);
+    }
+
+    #[test]
     fn scenario_without_options_causes_a_warning() {
         let notes = |text| of_toml(text, &crate::cli::command()).unwrap().notes.len();
         assert_eq!(["", "# rate = 5\n", "rate = 5"].map(notes), [1, 1, 0]);
@@ -329,6 +388,7 @@ mod tests {
             ("--scenario", "partitons = 3", "unknown key partitons"),
             ("--scenario", "idempotent = false", "unknown key idempotent"),
             ("--scenario", "Record_Size = 100", "write record-size"),
+            ("--scenario", "rate = 1\nthroughput = 2", "names of one option"),
             ("--scenario", "rate = true", "rate needs a value"),
             ("--scenario", "quiet = \"yes\"", "true or false"),
             ("--scenario", "partitions = [1, 3]", "one value"),
