@@ -138,8 +138,8 @@ pub(crate) struct Args {
     #[serde(serialize_with = "secret_of")]
     pub(crate) agents_secret: Option<Secret>,
 
-    /// Total rate in records (100000, 100k) or bytes (50MB) per second. max sends unthrottled, in a
-    /// closed loop
+    /// Total rate in records (100000, 100k) or bytes (50MB) per second. max or -1 sends
+    /// unthrottled, in a closed loop
     #[arg(
         long,
         visible_alias = "throughput",

@@ -164,6 +164,7 @@ mod tests {
             ("--partitions 0", "--partitions"),
             ("--acks 2", "--acks"),
             ("--nope", "--nope"),
+            ("--data-dir d --output d/out", "--data-dir"),
             ("--partitioner murmur2", "--key"),
             ("--late-groups 2", "--late-groups"),
             ("--consumers 0 --scale-consumers", "--consumers"),

@@ -60,9 +60,7 @@ fn check_matches(command: &Command, matches: &ArgMatches) -> Result<(), Failure>
                 } else {
                     String::new()
                 };
-                return Err(Failure::usage(format!(
-                    "--{name}{key} is given twice, with different values; pass only one"
-                )));
+                return Err(Failure::usage(format!("--{name}{key} is given twice; pass only one")));
             }
         }
     }

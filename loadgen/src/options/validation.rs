@@ -168,6 +168,14 @@ impl Args {
                 "--broker-config {name} could point the embedded broker at other data; use --data-dir"
             ));
         }
+        let directory = self.data_dir.as_deref().and_then(|dir| std::path::absolute(dir).ok());
+        let mut outputs =
+            [&self.output, &self.junit].into_iter().flatten().flat_map(std::path::absolute);
+        if directory.is_some_and(|dir| outputs.any(|path| path.starts_with(&dir))) {
+            return wrong(
+                "--data-dir holds only the broker's data; move --output and --junit out of it",
+            );
+        }
         if self.bootstrap_server.is_some() && !self.broker_config.is_empty() {
             return wrong(
                 "--broker-config applies to the embedded broker and cannot be used with \
@@ -227,7 +235,8 @@ impl Args {
         let strict = self.is_idempotent();
         if strict && (self.acks != Acks::All || self.max_in_flight > 5) {
             return wrong(
-                "--enable-idempotence and --transaction-duration-ms need --acks all and --max-in-flight 5 at most",
+                "--enable-idempotence and --transaction-duration-ms need --acks all and --max-in-flight 5 at \
+                 most; a client property of --command-config can set each of them too",
             );
         }
         if self.read_again && self.consumer_count() == 0 {

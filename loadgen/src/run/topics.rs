@@ -129,6 +129,10 @@ async fn check_existing_topic(
     }
     let settings = settings_of(connection, &view.name).await;
     for (key, value) in wanted_settings(args) {
+        if settings.is_empty() {
+            let why = "the topic exists, and its settings are unknown; grant DescribeConfigs on it";
+            return Err(applicability::refusal("topic-config", why));
+        }
         let found = settings.get(key).map_or("(unknown)", String::as_str);
         if found != value {
             return Err(Failure::usage(format!(
