@@ -40,8 +40,12 @@ pub(super) fn delivered_share(found: &Measurements<'_>, produced: &ProducerOutco
 
 /// The fraction of the scheduled rate that was acknowledged.
 pub(super) fn schedule_met(found: &Measurements<'_>, produced: &ProducerOutcome) -> f64 {
-    let offered = (produced.sent + produced.unsent).max(1);
-    let share = |records: u64| (records as f64 / offered as f64).min(1.0);
+    let offered = produced.sent + produced.unsent;
+    if offered == 0 && found.abort.is_none() {
+        // No cluster can fall behind an empty schedule. The run is invalid for another reason.
+        return 1.0;
+    }
+    let share = |records: u64| (records as f64 / offered.max(1) as f64).min(1.0);
     if found.args.plan().is_none() {
         return share(produced.acked_in_window);
     }
