@@ -24,6 +24,26 @@ fn result_of_each_format_opens_with_its_figures() {
 }
 
 #[test]
+fn man_replaces_only_generated_pages() {
+    let dir = temporary();
+    let is_written = || program().arg("man").arg(dir.path()).output().unwrap().status.success();
+    assert!(is_written() && is_written());
+    let page = dir.path().join("loadgen-plan.1");
+    std::fs::write(&page, "notes").unwrap();
+    assert!(!is_written());
+    assert_eq!(std::fs::read_to_string(page).unwrap(), "notes");
+}
+
+#[test]
+#[ignore = "uses real time: cargo xtask check"]
+fn run_with_an_empty_schedule_is_inconclusive() {
+    let (_machine, dir) = (MACHINE.read(), temporary());
+    let output = loadgen(&words("--rate 0.2 --warmup 200ms --duration 100ms --quiet"), &dir);
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(result(&dir)["gate"], "inconclusive", "{text}");
+}
+
+#[test]
 fn objective_on_the_schedule_is_refused_at_an_unlimited_rate() {
     let output = loadgen(&words("--rate max --assert rate>=99% --dry-run"), &temporary());
     let reported = String::from_utf8_lossy(&output.stderr);
