@@ -331,8 +331,10 @@ fn runs_on_an_external_cluster_need_a_rate_that_the_user_has_stated() {
         assert_eq!(plan.code, code, "{flags}: {}", plan.stderr);
         assert_eq!(plan.stderr.contains("--max-rate"), code == 1, "{flags}: {}", plan.stderr);
     }
-    let stored = Plan::of_json(&Plan::of("").json, "-b 127.0.0.1:1 --validate --dry-run");
-    assert!(stored.code == 1 && stored.stderr.contains("--max-rate"), "{}", stored.stderr);
+    for (flags, code) in [("", 1), ("--target-rate 5k", 0)] {
+        let stored = Plan::of_json(&Plan::of(flags).json, "-b 127.0.0.1:1 --validate --dry-run");
+        assert_eq!((stored.code, stored.stderr.contains("--max-rate")), (code, code == 1));
+    }
 }
 
 #[test]

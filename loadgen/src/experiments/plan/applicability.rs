@@ -4,7 +4,7 @@
 //! plan without runs lists the settings of such a file that it leaves unused, and refuses those that
 //! define the rate.
 
-use super::args::PlanArgs;
+use super::args::{DEFAULT_RATE, PlanArgs};
 use super::estimate::{Estimate, TargetRate};
 use super::format::figure;
 use super::measured::Measured;
@@ -105,8 +105,13 @@ fn check_rate_limit(args: &PlanArgs, stored: &StoredFlags) -> Result<(), String>
                     requires --max-rate on an external cluster"
             .to_owned());
     }
-    // A stored plan does not tell whether its rate was the default.
-    match stored.is_set_now("target-rate") || is_given("rate") || args.prometheus.is_some() {
+    // A stored plan has a rate even if the user stated none.
+    let is_default = DEFAULT_RATE.parse() == Ok(args.target_rate);
+    match !is_default
+        || stored.is_set_now("target-rate")
+        || is_given("rate")
+        || args.prometheus.is_some()
+    {
         true => Ok(()),
         false => Err("--validate runs the planned peak, so it requires --target-rate or \
                       --max-rate on an external cluster"

@@ -13,6 +13,8 @@ use crate::options::client_flags::client_flags;
 use crate::redaction;
 use std::path::PathBuf;
 
+pub(super) const DEFAULT_RATE: &str = "100k";
+
 /// Options of `loadgen plan`. The ordinary run options describe the clients: record size,
 /// batching, compression, acks and consumer groups.
 #[derive(clap::Args, Clone, Debug)]
@@ -22,7 +24,7 @@ pub(crate) struct PlanArgs {
     pub(super) from: Option<PathBuf>,
     /// Mean rate in records (50k) or uncompressed bytes (50MB) per second, or a forecast range
     /// LOW..MIDDLE..HIGH. --rate sets the same input
-    #[arg(long, default_value = "100k", help_heading = "Target")]
+    #[arg(long, default_value = DEFAULT_RATE, help_heading = "Target")]
     pub(super) target_rate: TargetRate,
     /// Ratio of the peak rate to the mean rate: a number, or LOW..MIDDLE..HIGH
     #[arg(long, default_value = "2", value_parser = peak_factor, help_heading = "Target")]
