@@ -161,7 +161,7 @@ pub(super) fn all() -> Vec<Case> {
         case("overload", limited, &format!("{NARROW} --rate 2000"), "overloaded", overloaded),
         case("unthrottled", limited, &unthrottled, "passed", |link| carried(capacity(link))),
         case("stall", Shape { stall: Some((ms(2000), ms(3000))), ..open }, "", "passed", stalled),
-        case("slow-consumer", open, slow, "passed", lagging),
+        case("slow-consumer", open, slow, "overloaded", lagging),
         case(
             "loss",
             Shape { loses_every: Some(50), ..open },
