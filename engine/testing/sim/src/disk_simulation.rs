@@ -20,6 +20,9 @@ use std::sync::Arc;
 use storage::write_policy::{Limit, Mode, SharedPolicy};
 use storage::{Journal, Log, LogDir, Replay, TailCache};
 
+/// The records that a seed sends with each of its disks and loads.
+pub const PHASE_BYTES: usize = 600 << 20;
+
 /// The requests of producers with `acks=all`.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
@@ -59,6 +62,8 @@ pub struct Measured {
     pub bytes_per_s: f64,
     /// The disk's operations per second.
     pub iops: f64,
+    /// The bytes that the disk wrote per second.
+    pub disk_bytes_per_s: f64,
     /// The median and the 99th percentile of the time from a request's schedule to its response.
     pub latency_ms: [f64; 2],
     /// The limit that the policy reports at the end.
@@ -129,7 +134,7 @@ async fn produce(disk: &Disk, logs: &[Rc<Log>], load: Load, bytes: usize) -> Mea
     let (batch, request_bytes) = (batch.expect("well-formed"), load.batch_bytes * load.batches);
     let (requests, started, mut random) = (bytes / request_bytes, clock::now(), Random::new(7));
     let responses = Rc::new((Cell::new(0), Notify::default(), RefCell::new(Vec::new())));
-    let mut warm = (started, 0, 0);
+    let mut warm = (started, 0, 0, 0);
     for request in 0..requests {
         let due =
             Nanos(started.0 + ((request * request_bytes) as f64 * 1e9 / load.bytes_per_s) as u64);
@@ -138,7 +143,7 @@ async fn produce(disk: &Disk, logs: &[Rc<Log>], load: Load, bytes: usize) -> Mea
         // The request comes over a network, so it misses the write that follows the last response.
         timer::next_turn().await;
         if request == requests / 3 {
-            warm = (clock::now(), responses.0.get(), disk.operations());
+            warm = (clock::now(), responses.0.get(), disk.operations(), disk.written_bytes().0);
         }
         let first = random.below(load.partitions as u64) as usize;
         let append = |index: usize| {
@@ -164,6 +169,7 @@ async fn produce(disk: &Disk, logs: &[Rc<Log>], load: Load, bytes: usize) -> Mea
     Measured {
         bytes_per_s: (latencies.len() * request_bytes) as f64 / seconds,
         iops: (disk.operations() - warm.2) as f64 / seconds,
+        disk_bytes_per_s: (disk.written_bytes().0 - warm.3) as f64 / seconds,
         latency_ms: [50, 99].map(|rank| latencies[latencies.len() * rank / 100] as f64 / 1e6),
         limit: None,
     }
@@ -175,13 +181,19 @@ fn between(random: &mut Random, least: f64, most: f64) -> u64 {
 }
 
 fn any_disk(random: &mut Random) -> Speed {
-    let has_cache = random.one_in(3);
+    let (has_cache, bytes_per_s) = (random.one_in(3), between(random, 3e7, 5e8));
+    // Large burst credit ends within the warm-up, after the policy has seen the disk at its best.
+    let credit_ns = match random.one_in(3) {
+        true => random.below(PHASE_BYTES as u64 / 5) * 1_000_000_000 / bytes_per_s,
+        false => random.below(20_000_000),
+    };
     Speed {
         latency_ns: between(random, 1e5, 3e6),
         iops: between(random, 500.0, 5e4),
-        bytes_per_s: between(random, 3e7, 5e8),
+        bytes_per_s,
         flush_ns: if has_cache { between(random, 5e5, 2e7) } else { 0 },
-        burst_ns: if has_cache { 0 } else { random.below(20_000_000) },
+        burst_ns: if has_cache { 0 } else { credit_ns },
+        jitter_percent: random.below(50),
     }
 }
 
@@ -192,6 +204,17 @@ fn any_load(random: &mut Random) -> Load {
     let batches = (between(random, 1.0, 16.0) as usize).min(partitions).min(in_flight / 2);
     let (batch_bytes, in_flight) = (batch_bytes as usize, in_flight / batches);
     Load { partitions, batch_bytes, batches, in_flight, bytes_per_s: f64::INFINITY }
+}
+
+/// A broker, a disk and a load, and the same with another disk or another load.
+pub fn any_case(random: &mut Random) -> (Broker, [(Speed, Load); 2]) {
+    let broker = Broker { shards: [1, 1, 2, 8][random.below(4) as usize], ..Broker::default() };
+    let mut phases = [(any_disk(random), any_load(random)); 2];
+    match random.one_in(2) {
+        true => phases[1].0 = any_disk(random),
+        false => phases[1].1 = any_load(random),
+    }
+    (broker, phases)
 }
 
 /// How the policy did with one seed.
@@ -208,14 +231,8 @@ pub struct Outcome {
 /// The policy reaches less than half of the better mode.
 #[must_use]
 pub fn run(seed: u64) -> Outcome {
-    const PHASE_BYTES: usize = 600 << 20;
     let random = &mut Random::new(seed);
-    let broker = Broker { shards: [1, 1, 2, 8][random.below(4) as usize], ..Broker::default() };
-    let mut phases = [(any_disk(random), any_load(random)); 2];
-    match random.one_in(2) {
-        true => phases[1].0 = any_disk(random),
-        false => phases[1].1 = any_load(random),
-    }
+    let (broker, phases) = any_case(random);
     let throughputs = |mode, phases: &[(Speed, Load)]| {
         let measured = measure(Broker { mode, ..broker }, phases, PHASE_BYTES);
         [0, 1].map(|phase| measured[phase].bytes_per_s)

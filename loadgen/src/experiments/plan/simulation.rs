@@ -128,6 +128,7 @@ impl Case {
                 bytes_per_s: 1 << 33,
                 flush_ns: 0,
                 burst_ns: 0,
+                jitter_percent: 0,
             });
             let resources = HostResources {
                 shards: 1,

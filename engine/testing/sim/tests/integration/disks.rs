@@ -11,6 +11,7 @@ const GP3: Speed = Speed {
     bytes_per_s: 125 << 20,
     flush_ns: 0,
     burst_ns: 20_000_000,
+    jitter_percent: 0,
 };
 const SSD: Speed = Speed {
     latency_ns: 100_000,
@@ -18,6 +19,7 @@ const SSD: Speed = Speed {
     bytes_per_s: 500_000_000,
     flush_ns: 5_000_000,
     burst_ns: 0,
+    jitter_percent: 0,
 };
 const README: Load =
     Load { partitions: 12, batch_bytes: 16_000, batches: 4, in_flight: 30, bytes_per_s: 102e6 };

@@ -12,6 +12,7 @@ const GP3: Speed = Speed {
     bytes_per_s: 125 << 20,
     flush_ns: 0,
     burst_ns: 20_000_000,
+    jitter_percent: 0,
 };
 const PARTITIONS: i32 = 8;
 const BATCH_BYTES: usize = 100_000;
