@@ -1,13 +1,11 @@
 //! The sizes and intervals that decide how much I/O the broker performs for a load. The broker
 //! applies them, and `loadgen plan` predicts from them.
 
-use crate::limits::{DISK_BLOCK_BYTES, SLAB_BYTES};
+use crate::limits::SLAB_BYTES;
 use std::time::Duration;
 
-/// A flush of up to this size uses the journal in every write mode.
-pub const SMALL_FLUSH_BYTES: u32 = 2 * DISK_BLOCK_BYTES as u32;
-/// A flush of up to this size uses the journal in the default write mode.
-pub const MEDIUM_FLUSH_BYTES: u32 = 64 * 1024;
+/// The largest size of a journal frame.
+pub const JOURNAL_FRAME_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The files of one journal, which it overwrites in turn.
 pub const JOURNAL_FILES: u64 = 3;
 /// The size of an entry in the table of a journal frame.

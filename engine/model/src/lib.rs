@@ -29,6 +29,7 @@ pub mod time_text;
 pub mod topic;
 pub mod varint;
 pub mod visits;
+pub mod write_rule;
 
 pub use batch_error::BatchError;
 pub use batch_filter::{BatchFilter, Filtered};

@@ -65,12 +65,6 @@ impl JournalFiles {
         self.lengths[(sequence % JOURNAL_FILES) as usize].get()
     }
 
-    /// Whether a file has more unwritten space than a last frame that did not fit leaves.
-    pub(crate) fn has_new_space(&self) -> bool {
-        let mut files = self.zeroed.iter().zip(&self.lengths);
-        files.any(|(zeroed, bytes)| zeroed.get() < bytes.get() / 8 * 5)
-    }
-
     pub(crate) fn largest_bytes(&self) -> u64 {
         self.lengths.iter().map(Cell::get).fold(0, u64::max)
     }

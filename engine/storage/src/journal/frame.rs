@@ -12,7 +12,7 @@ pub const HEAD_BYTES: usize = 64;
 /// The size of one entry in a journal frame's table of entries.
 pub const ENTRY_BYTES: usize = model::io_sizes::JOURNAL_ENTRY_BYTES;
 /// The largest size of a frame.
-pub const FRAME_BYTES_MAX: usize = 2 * 1024 * 1024;
+pub const FRAME_BYTES_MAX: usize = model::io_sizes::JOURNAL_FRAME_BYTES_MAX;
 
 /// A batch boundary in a partition's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -60,7 +60,7 @@ pub struct Journal {
     pub(super) frame_bytes_max: Cell<usize>,
     pub(super) me: Weak<Self>,
     pub(super) work: Notify,
-    pub(super) group: Group,
+    pub(crate) group: Group,
     pub(super) is_running: Cell<bool>,
     /// The number of callers of `hold_snapshots` that currently keep the journal from switching to
     /// its next file.
@@ -127,10 +127,6 @@ pub(super) struct JournalState {
 impl JournalState {
     pub(super) fn needs_frame(&self) -> bool {
         !self.queued.is_empty() || self.previous_cleaned
-    }
-
-    pub(super) fn queued_bytes(&self) -> u64 {
-        self.queued.iter().map(|(entry, _)| u64::from(entry.len)).sum()
     }
 
     /// Records that the snapshot of partition state that begins a new journal file would now be
@@ -404,7 +400,6 @@ impl Journal {
         let (file, zeroed, file_bytes) =
             self.files.open_to_overwrite(sequence, self.next_file_bytes(sequence, active)).await?;
         self.frame_bytes_max.set((file_bytes as usize / 4).min(FRAME_BYTES_MAX));
-        self.policy.is_cold.set(self.files.has_new_space());
         let (position, snapshot_end) = (0, 0);
         let current = Current {
             file,

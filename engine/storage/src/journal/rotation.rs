@@ -149,7 +149,7 @@ impl Journal {
     /// Fsyncs the segments of every log with appends in the previous file, and then has the writer
     /// task free that file. After a permanent failure, the file is never freed.
     async fn clean_previous(self: Rc<Self>, users: Vec<Weak<dyn Tenant>>) {
-        let is_synced = self.checkpoint.run(users, self.policy.linger_ns().is_some()).await;
+        let is_synced = self.checkpoint.run(users, self.policy.slow_flush_ns().is_some()).await;
         assert!(self.state.borrow().previous_busy, "the previous file is busy while it is cleaned");
         if !is_synced {
             return;

@@ -10,6 +10,7 @@ use crate::journal::known::{JOURNAL_FILES, journal_path};
 use crate::write_policy::WriteKind;
 use model::io_sizes::IDLE_FRAME_DELAY;
 use model::limits::DISK_BLOCK_BYTES;
+use model::write_rule::{Flush, MEDIUM_FLUSH_BYTES, Need};
 use runtime::buffer::ChunkWriter;
 use runtime::file::File;
 use runtime::{clock, timer};
@@ -17,6 +18,10 @@ use std::rc::{Rc, Weak};
 
 /// The size of the buffer from which new space is zeroed.
 const ZERO_BYTES: u64 = 1024 * 1024;
+/// Where a cache flush is slow, new space is zeroed for this many frames, up to this size.
+const ZEROED_AHEAD: (u64, u64) = (8, 4 * ZERO_BYTES);
+/// For a larger frame, zeroing takes longer than the commit that it saves.
+const ZEROED_FRAME_BYTES_MAX: u64 = 256 * 1024;
 
 impl Journal {
     /// The writer task, which writes frames until the journal is closed.
@@ -92,7 +97,7 @@ impl Journal {
             self.checkpoint.end();
         }
         let data = self.take_group();
-        self.policy.on_group_taken();
+        self.group.on_taken();
         self.state.borrow_mut().last_frame_at = clock::now();
         let is_empty = self.state.borrow().entries.is_empty() && !self.state.borrow().unconfirmed;
         if is_empty {
@@ -275,12 +280,12 @@ impl Journal {
         };
         assert!(position.is_multiple_of(DISK_BLOCK_BYTES as u64), "frames begin at blocks");
         self.zero_ahead(&file, bytes).await?;
-        let waiting_bytes = data as u64 + self.state.borrow().queued_bytes();
         let (writer, crc) = self.encode_frame(bytes);
         let mut pieces = std::mem::take(&mut self.state.borrow_mut().write);
         let started = clock::now();
         let written = file.write_at(&mut pieces, position, true).await;
-        self.policy.on_write(WriteKind::Frame, started, bytes, waiting_bytes);
+        self.policy.on_write(WriteKind::Frame, started, bytes, data as u64);
+        self.group.on_frame(started, bytes);
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
         state.write = pieces;
@@ -341,6 +346,21 @@ impl Journal {
         (writer, crc)
     }
 
+    /// The step in which new space is zeroed before a frame of this size, if at all. The first frame
+    /// of each step must also make the file's extent map durable.
+    fn zeroing_step(&self, frame_bytes: u64) -> Option<u64> {
+        let frame_bytes = frame_bytes.max(self.group.mean_frame_bytes.get());
+        if self.policy.slow_flush_ns().is_some() {
+            let (frames, most) = ZEROED_AHEAD;
+            return Some((frames * frame_bytes).next_multiple_of(ZERO_BYTES).min(most));
+        }
+        // Like the journal itself, zeroing writes bytes twice to save a commit. So it ends when the
+        // threshold falls below the size of the frames.
+        let bytes = frame_bytes.min(MEDIUM_FLUSH_BYTES.into()) as u32;
+        let share = self.policy.share_of(Flush { bytes, need: Need::Fsync { unsynced_bytes: 0 } });
+        (frame_bytes <= ZEROED_FRAME_BYTES_MAX && share == 1.0).then_some(ZERO_BYTES)
+    }
+
     /// Zeroes the new space for a frame of `bytes`, and for those after it. Overwriting is several
     /// times cheaper than a first write, which must also make the file's extent map durable.
     async fn zero_ahead(&self, file: &File, bytes: u64) -> Result<(), StorageError> {
@@ -351,7 +371,7 @@ impl Journal {
         if end <= zeroed {
             return Ok(());
         }
-        let (zeroed, target) = match self.policy.zeroing_step(bytes) {
+        let (zeroed, target) = match self.zeroing_step(bytes) {
             Some(step) => (zeroed, (zeroed + step).min(file_bytes).max(end)),
             None => (end, end),
         };
@@ -373,7 +393,7 @@ impl Journal {
             pieces.push(zeroes.disk_range(0..step as usize));
             let started = clock::now();
             written = file.write_at(&mut pieces, at, false).await;
-            self.policy.on_write(WriteKind::Zeroes, started, step, 0);
+            self.policy.on_write(WriteKind::Unsynced, started, step, 0);
             self.state.borrow_mut().zeroes = Some(zeroes);
             at += step;
         }

@@ -6,8 +6,8 @@ use crate::journal::frame::{Entry, EntryKind, LogPosition, checksum_of_batches};
 use crate::journal::journal::{Journal, Journaled};
 use crate::log::log::{Flushed, Log, LogState, phase_of};
 use crate::log::positions::Reached;
-use crate::write_policy::FlushSize;
 use model::io_sizes::MANY_LOGS;
+use model::write_rule::{Flush, MEDIUM_FLUSH_BYTES, Need};
 use runtime::buffer::SharedBytes;
 use runtime::clock;
 use runtime::notify::Notify;
@@ -27,7 +27,6 @@ const BURST_LOGS: usize = 24;
 struct JournalAppend {
     entry: Entry,
     bytes: Vec<SharedBytes>,
-    size: FlushSize,
     /// The position after the entry.
     to: Reached,
 }
@@ -54,9 +53,9 @@ impl Log {
         let home = self.home();
         let _writing = (!durable).then(|| Rc::clone(&home.writing));
         // One of many logs rarely gets a second append within a frame.
-        if home.policy.holds_groups()
+        if let Some(journal) = &home.journal
+            && journal.group.is_held(&home.policy)
             && home.cache.holders() < MANY_LOGS
-            && let Some(journal) = &home.journal
         {
             // The disk is idle while the group is open, so the write-behind starts now.
             if let Some(log) = self.weak().upgrade().filter(|_| self.state.borrow().lags()) {
@@ -102,14 +101,12 @@ impl Log {
     pub fn prefers_journal(&self) -> bool {
         let (state, home) = (self.state.borrow(), self.home());
         let is_awaited = state.positions.safe().offset < state.log_end;
-        let is_one_of_many =
-            home.cache.holders() >= MANY_LOGS && home.policy.journals(FlushSize::Medium);
+        let is_one_of_many = home.cache.holders() >= MANY_LOGS;
         let is_crowded = Rc::strong_count(&home.writing) > CONCURRENT_WRITES;
         if !(is_crowded || is_one_of_many && home.cache.lasts()) {
             return false;
         }
-        let bytes_max =
-            if is_one_of_many { FlushSize::MEDIUM_BYTES } else { FlushSize::SMALL_BYTES };
+        let need = if is_one_of_many { Need::OneOfManyWrites } else { Need::QueuedWrite };
         let active = state.segments.len() - 1;
         let is_within = |from: Reached, bytes: u32| {
             from.segment == active
@@ -121,13 +118,15 @@ impl Log {
         // The journal continues only from a durable position. If that is far behind, the segment
         // needs one fsync first, for which no producer must wait, and not all logs at once.
         let is_cached = state.positions.durable().position >= state.segments[active].cached_from();
-        let may_sync =
-            match is_cached && is_within(state.positions.durable(), FlushSize::MEDIUM_BYTES) {
-                true => !is_awaited || is_one_of_many || !home.cache.lasts(),
-                false => !is_awaited && Rc::strong_count(&home.syncing) <= 2 * CONCURRENT_WRITES,
-            };
+        let may_sync = match is_cached && is_within(state.positions.durable(), MEDIUM_FLUSH_BYTES) {
+            true => !is_awaited || is_one_of_many || !home.cache.lasts(),
+            false => !is_awaited && Rc::strong_count(&home.syncing) <= 2 * CONCURRENT_WRITES,
+        };
+        let on_disk = state.positions.on_disk();
+        let bytes = state.segments[active].end.saturating_sub(on_disk.position);
         home.journal.is_some()
-            && is_within(state.positions.on_disk(), bytes_max)
+            && is_within(on_disk, u32::MAX)
+            && home.policy.share_of(Flush { bytes, need }) == 1.0
             && may_sync
             && !was_full()
     }
@@ -213,13 +212,6 @@ impl Log {
         self.flush_segment(durable).await
     }
 
-    /// The size class of a flush from `from` to position `end` of the same segment.
-    pub(super) fn size_of(&self, state: &LogState, from: Reached, end: u32) -> FlushSize {
-        let (segment, bytes) = (&state.segments[from.segment], end - from.position);
-        let batch_bytes = || segment.header_at(from.position).map_or(bytes, |batch| batch.bytes);
-        self.home.borrow().policy.size_of(bytes, batch_bytes)
-    }
-
     /// Prepares the journal append for this flush. Returns `None` if the flush goes directly to the
     /// segment.
     fn journal_step(&self) -> Option<JournalAppend> {
@@ -229,19 +221,21 @@ impl Log {
         assert!(from.offset <= state.log_end, "the durable offset is at most the log end offset");
         let len = segment.end.checked_sub(from.position)?;
         let fits = from.segment == index && state.positions.written().segment == index;
-        // An fsync is cheaper than journaling much that the segment already has.
-        let is_written =
-            state.positions.written().position > from.position + FlushSize::MEDIUM_BYTES;
         let unallocated = u64::from(segment.end).saturating_sub(segment.allocated);
         let is_recoverable = unallocated == 0
             || !(state.has_found_disk_full || home.reserve().is_spent())
             || unallocated <= home.reserve().bytes_per_log().into();
         let fits = fits && is_recoverable;
-        if !fits || len == 0 || is_written || from.position < segment.cached_from() {
+        if !fits || len == 0 || from.position < segment.cached_from() {
             return None;
         }
-        let size = self.size_of(&state, state.positions.on_disk(), segment.end);
-        if !home.policy.journals(size) {
+        let bytes = segment.end - state.positions.on_disk().position;
+        // No request waits for the periodic writes of many logs, and a probe would multiply them.
+        if state.positions.kept().offset < state.log_end || home.cache.holders() < MANY_LOGS {
+            home.policy.on_awaited_flush(bytes);
+        }
+        let need = Need::Fsync { unsynced_bytes: len - bytes };
+        if !home.policy.journals(Flush { bytes, need }) {
             return None;
         }
         let at =
@@ -254,12 +248,7 @@ impl Log {
         assert!(to.offset > from.offset, "bytes that are journaled hold records");
         let bytes_are_all = || bytes.iter().map(|piece| piece.len()).sum::<usize>() == len as usize;
         assert!(bytes.len() > 8 || bytes_are_all(), "an entry's pieces are its bytes");
-        // A trial would make all of these logs write their segments, so it needs a lasting backlog.
-        let is_background =
-            state.positions.kept().offset == end && home.cache.holders() >= MANY_LOGS;
-        let size =
-            if is_background && !home.policy.has_backlog() { FlushSize::Small } else { size };
-        Some(JournalAppend { entry, bytes, size, to })
+        Some(JournalAppend { entry, bytes, to })
     }
 
     /// The position of the first write-behind after `written`. Logs that grow alike write at the same
@@ -267,7 +256,8 @@ impl Log {
     fn next_write_behind(&self, written: u32) -> u32 {
         let home = self.home.borrow();
         let step = home.cache.write_behind_bytes();
-        let is_spread = home.cache.holders() > BURST_LOGS || home.policy.holds_groups();
+        let is_held = home.journal.as_ref().is_some_and(|one| one.group.is_held(&home.policy));
+        let is_spread = home.cache.holders() > BURST_LOGS || is_held;
         let phase = if is_spread { phase_of(self.number, step.into()) as u32 } else { 0 };
         (written + step / 8 + phase).next_multiple_of(step) - phase
     }
@@ -277,7 +267,7 @@ impl Log {
     async fn flush_to_journal(
         &self,
         journal: &Journal,
-        JournalAppend { entry, mut bytes, size, to }: JournalAppend,
+        JournalAppend { entry, mut bytes, to }: JournalAppend,
     ) -> Result<bool, StorageError> {
         let (on_disk, lags, is_short) = {
             let mut state = self.state.borrow_mut();
@@ -309,7 +299,6 @@ impl Log {
                         "the journaled offset is at most the log end offset"
                     );
                     state.positions.on_journaled(to);
-                    journal.policy.on_flushed(size, to.position - on_disk.position);
                     if state.positions.has_memory_only_bytes() {
                         state.kept_since = clock::now();
                     }

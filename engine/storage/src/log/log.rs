@@ -623,7 +623,9 @@ impl Log {
             state.positions.written().offset <= base,
             "nothing is written before it is appended"
         );
-        self.home.borrow().policy.on_appended(bytes.len());
+        if let Some(journal) = &self.home.borrow().journal {
+            journal.group.on_appended(bytes.len());
+        }
         if !self.holds_slabs.replace(true) {
             self.home().cache.on_holder(true);
         }

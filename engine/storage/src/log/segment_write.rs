@@ -6,12 +6,12 @@ use crate::journal::frame::{Entry, EntryKind, LogPosition};
 use crate::log::log::{Log, block_floor, create_file, open_file};
 use crate::log::positions::Reached;
 use crate::log::segment::LogSegment;
-use crate::write_policy::{FlushSize, WriteKind};
+use crate::write_policy::WriteKind;
 use model::Offset;
 use model::limits::DISK_BLOCK_BYTES;
 use runtime::budget::Held;
 use runtime::buffer::{ChunkWriter, DiskRange};
-use runtime::clock::{self, Nanos};
+use runtime::clock;
 use runtime::file::File;
 use runtime::fs;
 use std::cell::Ref;
@@ -228,7 +228,7 @@ impl Log {
         }
         assert_eq!(from.segment, to.segment, "safe bytes belong to the segment being written");
         assert!(from.position < to.position, "records take bytes");
-        let _writing = Rc::clone(&self.home().policy.writes_behind);
+        let _writing = self.home().journal.as_ref().map(|one| Rc::clone(&one.group.writes_behind));
         let file = self.file_for_writing(from.segment).await?;
         self.make_room(from.segment, &file, to.position).await?;
         self.write_range(from.segment, &file, from.position, to.position, to.offset, false).await
@@ -301,7 +301,6 @@ impl Log {
         // not split: two device flushes cost more than the worker.
         let start = block_floor(from);
         let (started, on_disk) = (clock::now(), self.state.borrow().positions.on_disk());
-        let size = self.size_of(&self.state.borrow(), on_disk, end.max(on_disk.position));
         let rest = if from == start || dsync { start } else { start + DISK_BLOCK_BYTES as u32 };
         let head = async {
             if start < rest {
@@ -339,7 +338,8 @@ impl Log {
             Box::pin(self.sync_file(index, file)).await?;
         }
         let new_bytes = end.saturating_sub(on_disk.position);
-        self.report_write(durable, started, size, end - from, new_bytes);
+        let kind = if durable { WriteKind::Synced } else { WriteKind::Unsynced };
+        self.home().policy.on_write(kind, started, (end - from).into(), new_bytes.into());
         if durable {
             if self.state.borrow().positions.synced().position == 0 {
                 Box::pin(self.journal_first_sync(reached)).await;
@@ -349,23 +349,6 @@ impl Log {
             self.home().sync_behind.on_written(self, end - from);
         }
         Ok(())
-    }
-
-    /// Reports a segment write to the write policy. `new_bytes` of it were not in the journal.
-    fn report_write(
-        &self,
-        durable: bool,
-        started: Nanos,
-        size: FlushSize,
-        bytes: u32,
-        new_bytes: u32,
-    ) {
-        let home = self.home.borrow();
-        let kind = if durable { WriteKind::Synced } else { WriteKind::Unsynced };
-        // Without an fsync, another mode would take a different path only for medium flushes.
-        let has_choice = durable || size == FlushSize::Medium && !home.policy.journals(size);
-        home.policy.on_flushed(if has_choice { size } else { FlushSize::Huge }, new_bytes);
-        home.policy.on_write(kind, started, bytes.into(), new_bytes.into());
     }
 
     /// Writes the blocks from the block-aligned position `start` towards `end`, as far as one

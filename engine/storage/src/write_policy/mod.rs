@@ -1,16 +1,17 @@
-//! Decides how a log directory writes, from the writes that its shards observe.
+//! Decides which flushes of a log directory go through the journal.
 //!
-//! In: the size and latency of completed writes. Out: which flushes use the journal, how often the
-//! journals write, and what limits the disk. Never: I/O, or a decision that durability depends on.
+//! The journal writes records twice, which costs bytes. A durable write to a segment costs
+//! operations. `model::write_rule` divides the flushes by their size, and `threshold` moves that size according
+//! to what both cost on this disk. Both ways are equally durable, and nothing here performs I/O.
 
-mod defeat;
-mod disk_profile;
-mod policy;
+mod disk;
 mod shared;
+mod threshold;
 mod window;
 
-pub use disk_profile::Limit;
-pub use policy::Mode;
+pub use disk::Limit;
+pub(crate) use disk::Pacing;
 pub(crate) use shared::PolicyLink;
-pub use shared::SharedPolicy;
-pub(crate) use window::{FlushSize, WriteKind};
+pub use shared::{Report, SharedPolicy};
+pub use threshold::Costs;
+pub(crate) use window::WriteKind;

@@ -1,38 +1,23 @@
 //! The writes that a log directory has completed, summed over a span of time.
 
-use crate::journal::frame::FRAME_BYTES_MAX;
-use model::io_sizes;
 use model::limits::DISK_BLOCK_BYTES;
 use runtime::clock::Nanos;
 
-/// Writes that complete within this time delay no producer enough to justify a trial.
-pub(super) const PROMPT_NS: u64 = 2_000_000;
-
-/// The size class of a flush. Each mode journals the flushes up to one class.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum FlushSize {
-    /// The padding and metadata of a segment write would exceed a second copy of the records.
-    Small,
-    /// The copy into the journal costs less CPU than a durable segment write.
-    Medium,
-    Large,
-    /// The flush does not fit into a journal frame.
-    Huge,
-}
-
-impl FlushSize {
-    pub(crate) const SMALL_BYTES: u32 = io_sizes::SMALL_FLUSH_BYTES;
-    pub(crate) const MEDIUM_BYTES: u32 = io_sizes::MEDIUM_FLUSH_BYTES;
-
-    pub(crate) fn of(bytes: u32) -> Self {
-        match bytes {
-            ..=Self::SMALL_BYTES => Self::Small,
-            _ if bytes <= Self::MEDIUM_BYTES => Self::Medium,
-            _ if bytes as usize <= FRAME_BYTES_MAX - DISK_BLOCK_BYTES => Self::Large,
-            _ => Self::Huge,
-        }
-    }
-}
+/// A window lasts for this many write latencies, so that writes which complete together even out.
+const WINDOW_LATENCIES: f64 = 10.0;
+/// Many concurrent writes even out sooner: a window also ends after these latencies and writes.
+const DEEP_WINDOW_LATENCIES: f64 = 4.0;
+const DEEP_WINDOW_WRITES: f64 = 400.0;
+/// A queue is deep with this many flushes in progress.
+const DEEP_FLUSHES: f64 = 32.0;
+/// A shorter window would mostly show the turns of the event loop.
+const WINDOW_NS_MIN: f64 = 20e6;
+/// After a change of the threshold, this part of a window completes the flushes that preceded it.
+pub(super) const SETTLING: f64 = 0.3;
+/// A disk is busy if it writes for this part of the time, and a write takes at least `PROMPT_NS`.
+const BUSY_SHARE: f64 = 0.8;
+/// No producer notices a shorter write.
+pub(super) const PROMPT_NS: u64 = 1_000_000;
 
 /// The purpose of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,10 +26,8 @@ pub(crate) enum WriteKind {
     Frame,
     /// A durable write to a segment.
     Synced,
-    /// A write to a segment without an fsync.
+    /// A write without an fsync, to a segment or to new journal space.
     Unsynced,
-    /// A write that prepares new journal space.
-    Zeroes,
 }
 
 /// A completed write.
@@ -53,174 +36,129 @@ pub(super) struct Write {
     pub(super) kind: WriteKind,
     pub(super) shard: usize,
     pub(super) bytes: u64,
-    /// The bytes of records that waited for this write to reach the disk, in it or behind it.
-    pub(super) waiting_bytes: u64,
-    /// Whether this is a frame of a journal that has not been written through yet.
-    pub(super) is_cold: bool,
+    /// The bytes of records that have reached the disk for the first time.
+    pub(super) record_bytes: u64,
     pub(super) started: Nanos,
     pub(super) ended: Nanos,
-    /// The bytes of records that the shard has flushed since its last write, by `FlushSize`.
-    pub(super) flushed: [u64; 4],
-    /// The number of those flushes.
-    pub(super) flushes: u64,
 }
 
-impl Write {
-    pub(super) fn is_durable(&self) -> bool {
-        matches!(self.kind, WriteKind::Frame | WriteKind::Synced)
+/// The bytes per nanosecond within a window. Writes complete in bunches, so it weighs each by its
+/// distance from both ends of the window, where a bunch is included or left out by chance.
+#[derive(Clone, Copy, Debug, Default)]
+struct Rate {
+    /// The sums of the bytes times their time in the window, and times the square of that time.
+    moments: [f64; 2],
+}
+
+impl Rate {
+    fn add(&mut self, bytes: u64, at_ns: f64) {
+        self.moments[0] += bytes as f64 * at_ns;
+        self.moments[1] += bytes as f64 * at_ns * at_ns;
     }
 
-    pub(super) fn latency_ns(&self) -> u64 {
-        self.ended.since(self.started)
+    /// The weight `t * (length - t)` has the integral `length³ / 6`.
+    fn over(self, length_ns: f64) -> f64 {
+        (length_ns * self.moments[0] - self.moments[1]) / (length_ns.powi(3) / 6.0)
     }
 }
 
 /// The sums of consecutive writes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Window {
-    pub(super) elapsed_ns: u64,
+    pub(super) elapsed_ns: f64,
     /// The time in which at least one write was in progress.
-    busy_ns: u64,
-    pub(super) writes: u64,
-    /// The operations of a volume, which splits writes at 256 KiB.
-    pub(super) operations: u64,
-    slow_writes: u64,
-    pub(super) frames: u64,
-    pub(super) synced_writes: u64,
-    durable_ns: u64,
+    busy_ns: f64,
+    pub(super) writes: f64,
+    pub(super) bytes: f64,
+    /// The sum of each write's bytes times its latency.
+    byte_ns: f64,
+    /// The writes with new records, and the sum of their latencies.
+    pub(super) flushes: f64,
+    pub(super) flush_ns: f64,
+    pub(super) frames: f64,
     /// A bit for each shard that has written a frame.
-    journals: u64,
-    pub(super) bytes: u64,
-    cold_bytes: u64,
-    segment_bytes: u64,
-    flushed: [u64; 4],
-    flushes: u64,
-    /// The sum of each write's latency times the bytes that waited for it.
-    waited_byte_ns: f64,
+    pub(super) journals: u64,
+    /// The bytes of new records that went to a journal, and directly to a segment.
+    pub(super) journaled_bytes: f64,
+    pub(super) direct_bytes: f64,
+    bandwidth: Rate,
+    direct_rate: Rate,
 }
 
 impl Window {
-    /// The window of one write, whose predecessor ended at `since`.
-    pub(super) fn of(write: &Write, since: Nanos) -> Self {
-        let is = |kind| u64::from(write.kind == kind);
-        Self {
-            elapsed_ns: write.ended.since(since),
-            busy_ns: write.ended.since(since.max(write.started)),
-            writes: 1,
-            operations: write.bytes.div_ceil(256 * 1024) + is(WriteKind::Synced),
-            slow_writes: u64::from(write.latency_ns() >= PROMPT_NS),
-            frames: is(WriteKind::Frame),
-            synced_writes: is(WriteKind::Synced),
-            durable_ns: (is(WriteKind::Frame) + is(WriteKind::Synced)) * write.latency_ns(),
-            journals: is(WriteKind::Frame) << (write.shard % 64),
-            bytes: write.bytes,
-            segment_bytes: (is(WriteKind::Synced) + is(WriteKind::Unsynced)) * write.bytes,
-            cold_bytes: u64::from(write.is_cold) * write.bytes,
-            flushed: write.flushed,
-            flushes: write.flushes,
-            waited_byte_ns: write.waiting_bytes as f64 * write.latency_ns() as f64,
+    /// Adds a write whose predecessor ended at `since`.
+    pub(super) fn add(&mut self, write: &Write, since: Nanos) {
+        let latency_ns = write.ended.since(write.started) as f64;
+        self.elapsed_ns += write.ended.since(since) as f64;
+        self.busy_ns += write.ended.since(since.max(write.started)) as f64;
+        self.writes += 1.0;
+        self.bytes += write.bytes as f64;
+        self.bandwidth.add(write.bytes, self.elapsed_ns);
+        self.byte_ns += write.bytes as f64 * latency_ns;
+        if write.record_bytes == 0 {
+            return;
+        }
+        self.flushes += 1.0;
+        self.flush_ns += latency_ns;
+        if write.kind == WriteKind::Frame {
+            self.frames += 1.0;
+            self.journals |= 1 << (write.shard % u64::BITS as usize);
+            self.journaled_bytes += write.record_bytes as f64;
+        } else {
+            self.direct_bytes += write.record_bytes as f64;
+            self.direct_rate.add(write.record_bytes, self.elapsed_ns);
         }
     }
 
-    pub(super) fn add(&mut self, next: &Self) {
-        self.elapsed_ns += next.elapsed_ns;
-        self.busy_ns += next.busy_ns;
-        self.writes += next.writes;
-        self.operations += next.operations;
-        self.slow_writes += next.slow_writes;
-        self.frames += next.frames;
-        self.synced_writes += next.synced_writes;
-        self.durable_ns += next.durable_ns;
-        self.journals |= next.journals;
-        self.bytes += next.bytes;
-        self.cold_bytes += next.cold_bytes;
-        self.segment_bytes += next.segment_bytes;
-        self.flushed.iter_mut().zip(next.flushed).for_each(|(sum, bytes)| *sum += bytes);
-        self.flushes += next.flushes;
-        self.waited_byte_ns += next.waited_byte_ns;
+    /// Whether the window has reached this part of its length.
+    pub(super) fn has_reached(&self, part: f64) -> bool {
+        let lasts = |latencies: f64| {
+            self.elapsed_ns >= part * WINDOW_NS_MIN.max(latencies * self.latency_ns())
+        };
+        self.flushes > 0.0
+            && (lasts(WINDOW_LATENCIES)
+                || lasts(DEEP_WINDOW_LATENCIES) && self.writes >= part * DEEP_WINDOW_WRITES)
     }
 
-    pub(super) fn per_s(&self, count: u64) -> f64 {
-        count as f64 * 1e9 / self.elapsed_ns.max(1) as f64
+    /// Whether many flushes were in progress at one time.
+    pub(super) fn is_deep(&self) -> bool {
+        self.flush_ns >= DEEP_FLUSHES * self.elapsed_ns
     }
 
-    pub(super) fn flushed_bytes(&self) -> u64 {
-        self.flushed.iter().sum::<u64>().max(1)
-    }
-
-    pub(super) fn bytes_per_flush(&self) -> f64 {
-        self.flushed_bytes() as f64 / self.flushes.max(1) as f64
-    }
-
-    /// The bytes that the disk wrote per second.
-    pub(super) fn bandwidth(&self) -> f64 {
-        self.per_s(self.bytes)
-    }
-
-    /// The bytes of records that reached the disk per second.
-    pub(super) fn throughput(&self) -> f64 {
-        self.per_s(self.flushed_bytes())
-    }
-
-    /// The throughput that the same bandwidth would give if the segments kept pace with the journal.
-    /// It differs from `throughput` while write-behind is being deferred or made up for.
-    pub(super) fn sustained_throughput(&self) -> f64 {
-        self.per_s(self.flushed_bytes().midpoint(self.segment_bytes).max(1))
-    }
-
-    /// Whether most records went to journals that have not been written through yet.
-    pub(super) fn is_cold(&self) -> bool {
-        self.cold_bytes > self.flushed_bytes() / 2
-    }
-
-    /// The part of the records that was in flushes of this size.
-    pub(super) fn share_of(&self, size: FlushSize) -> f64 {
-        self.flushed[size as usize] as f64 / self.flushed_bytes() as f64
-    }
-
-    /// The mean time for which a byte of records waited for writes.
+    /// The mean latency of the writes with new records.
     pub(super) fn latency_ns(&self) -> f64 {
-        self.waited_byte_ns / self.flushed_bytes() as f64
+        self.flush_ns / self.flushes
     }
 
-    /// The mean latency of the durable writes.
-    pub(super) fn durable_ns(&self) -> u64 {
-        self.durable_ns / (self.frames + self.synced_writes).max(1)
-    }
-
-    pub(super) fn journals(&self) -> u64 {
-        self.journals.count_ones().into()
+    /// The mean number of bytes that the disk was writing at one time.
+    pub(super) fn bytes_in_flight(&self) -> f64 {
+        self.byte_ns / self.elapsed_ns
     }
 
     /// Whether the disk was rarely idle, and records waited for it.
-    pub(super) fn is_saturated(&self) -> bool {
-        self.is_busy() && self.latency_ns() >= PROMPT_NS as f64
-    }
-
-    /// Whether the disk may limit the throughput of producers with few bytes in flight.
     pub(super) fn is_busy(&self) -> bool {
-        self.busy_ns > self.elapsed_ns / 5 * 4 && self.latency_ns() >= PROMPT_NS as f64 / 2.0
+        self.busy_ns > BUSY_SHARE * self.elapsed_ns && self.latency_ns() >= PROMPT_NS as f64
     }
 
-    /// Whether most writes were durable ones, and those rarely overlapped.
-    pub(super) fn is_serial(&self) -> bool {
-        self.frames + self.synced_writes > self.writes / 2
-            && self.durable_ns < self.elapsed_ns / 2 * 3
+    /// The bytes that the disk wrote per nanosecond.
+    pub(super) fn bandwidth(&self) -> f64 {
+        self.bandwidth.over(self.elapsed_ns)
     }
 
-    /// Whether the disk had little more than one small frame to write at a time.
-    pub(super) fn is_light(&self) -> bool {
-        self.frames > self.writes / 8 * 7
-            && self.durable_ns < self.elapsed_ns / 2 * 3
-            && self.bytes < self.writes * u64::from(FlushSize::MEDIUM_BYTES) / 4
+    /// The same with the block that each direct flush writes again, or pads.
+    pub(super) fn padded_bandwidth(&self) -> f64 {
+        let blocks = self.flushes - self.frames;
+        self.bandwidth() + blocks * DISK_BLOCK_BYTES as f64 / self.elapsed_ns
     }
 
-    pub(super) fn is_never_idle(&self) -> bool {
-        self.is_busy() && self.busy_ns > self.elapsed_ns / 100 * 99
+    /// The bytes of records per nanosecond that went directly to a segment.
+    pub(super) fn direct_rate(&self) -> f64 {
+        self.direct_rate.over(self.elapsed_ns)
     }
 
-    /// Whether most writes were slow. A fast disk that has stalled once has only a few such writes.
-    pub(super) fn is_evenly_slow(&self) -> bool {
-        self.slow_writes * 3 > self.writes * 2
+    /// The bytes of records per nanosecond that this bandwidth sustains. A journaled byte is written
+    /// twice, but its second write may fall into a later window, so the records alone would mislead.
+    pub(super) fn throughput(&self) -> f64 {
+        self.bandwidth().midpoint(self.direct_rate())
     }
 }

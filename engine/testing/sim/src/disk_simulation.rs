@@ -1,9 +1,10 @@
 //! Measures the write path on disks of different speeds.
 //!
 //! A seed chooses a disk, a load, and a change of either. Before and after the change, the write
-//! policy must reach 90% of the throughput of the better fixed mode, and more offered load must not
-//! lower its throughput by more than 10%.
+//! policy's throughput is compared with that of the better fixed choice: the journal for all flushes,
+//! or only for the small ones.
 
+use model::write_rule::{JOURNALED_BYTES_MAX, SMALL_FLUSH_BYTES, Threshold};
 use model::{
     BatchBuilder, Compression, LeaderEpoch, LogSettings, PartitionIndex, RecordBatch, TopicId,
     TopicPartition,
@@ -17,7 +18,7 @@ use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
-use storage::write_policy::{Limit, Mode, SharedPolicy};
+use storage::write_policy::{Report, SharedPolicy};
 use storage::{Journal, Log, LogDir, Replay, TailCache};
 
 /// The records that a seed sends with each of its disks and loads.
@@ -43,15 +44,15 @@ pub struct Load {
 pub struct Broker {
     /// The number of active shards.
     pub shards: usize,
-    /// The mode that replaces the policy, if any.
-    pub mode: Option<Mode>,
+    /// The threshold that replaces the policy's, if any.
+    pub pinned: Option<Threshold>,
     /// The size of one file of each journal together, and the size to which that may grow.
     pub journal_bytes: (u64, u64),
 }
 
 impl Default for Broker {
     fn default() -> Self {
-        Self { shards: 1, mode: None, journal_bytes: (56 << 20, 296 << 20) }
+        Self { shards: 1, pinned: None, journal_bytes: (56 << 20, 296 << 20) }
     }
 }
 
@@ -66,8 +67,8 @@ pub struct Measured {
     pub disk_bytes_per_s: f64,
     /// The median and the 99th percentile of the time from a request's schedule to its response.
     pub latency_ms: [f64; 2],
-    /// The limit that the policy reports at the end.
-    pub limit: Option<Limit>,
+    /// What the policy reports at the end.
+    pub report: Report,
 }
 
 /// Sends `bytes` for each disk and load in turn, and measures the last two thirds of each.
@@ -79,7 +80,7 @@ pub fn measure(broker: Broker, phases: &[(Speed, Load)], bytes: usize) -> Vec<Me
     let (disk, policy) = (Disk::default(), Arc::new(SharedPolicy::default()));
     disk.discard_writes();
     disk.set_speed(phases[0].0);
-    broker.mode.into_iter().for_each(|mode| policy.fix(mode));
+    broker.pinned.into_iter().for_each(|threshold| policy.pin(threshold));
     let machine = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1)));
     let body = async {
         let partitions = phases.iter().map(|(_, load)| load.partitions).fold(0, usize::max);
@@ -87,8 +88,7 @@ pub fn measure(broker: Broker, phases: &[(Speed, Load)], bytes: usize) -> Vec<Me
         timer::sleep(std::time::Duration::from_secs(2)).await;
         for (speed, load) in phases {
             disk.set_speed(*speed);
-            let measured = produce(&disk, &logs, *load, bytes).await;
-            results.push(Measured { limit: policy.limit(), ..measured });
+            results.push(produce((&disk, &policy), &logs, *load, bytes).await);
         }
         results
     };
@@ -126,7 +126,12 @@ async fn open(broker: Broker, partitions: usize, policy: &Arc<SharedPolicy>) -> 
     (0..partitions).map(create).collect()
 }
 
-async fn produce(disk: &Disk, logs: &[Rc<Log>], load: Load, bytes: usize) -> Measured {
+async fn produce(
+    (disk, policy): (&Disk, &SharedPolicy),
+    logs: &[Rc<Log>],
+    load: Load,
+    bytes: usize,
+) -> Measured {
     let mut builder = BatchBuilder::default();
     builder.begin(0);
     builder.push(0, None, Some(&vec![7; load.batch_bytes]), &[]);
@@ -171,7 +176,7 @@ async fn produce(disk: &Disk, logs: &[Rc<Log>], load: Load, bytes: usize) -> Mea
         iops: (disk.operations() - warm.2) as f64 / seconds,
         disk_bytes_per_s: (disk.written_bytes().0 - warm.3) as f64 / seconds,
         latency_ms: [50, 99].map(|rank| latencies[latencies.len() * rank / 100] as f64 / 1e6),
-        limit: None,
+        report: policy.report(),
     }
 }
 
@@ -217,49 +222,47 @@ pub fn any_case(random: &mut Random) -> (Broker, [(Speed, Load); 2]) {
     (broker, phases)
 }
 
-/// How the policy did with one seed.
+/// The two fixed choices: the journal takes all flushes, or only the small ones.
+pub const FIXED: [Threshold; 2] =
+    [Threshold::exactly(JOURNALED_BYTES_MAX), Threshold::exactly(SMALL_FLUSH_BYTES)];
+
+/// How the policy did with the disks and loads of some seeds.
+#[derive(Debug, Default)]
 pub struct Outcome {
     /// In how many phases the journal, and the segments, were clearly better.
     pub wins: [u64; 2],
-    /// The figures of a phase in which the policy reached less than 90% of the better mode.
-    pub miss: Option<String>,
+    /// For each phase, the policy's throughput in percent of that of the better fixed choice.
+    pub percents: Vec<u32>,
+    /// The same with a load that is offered at about that throughput, in percent of what is possible.
+    pub offered_percents: Vec<u32>,
 }
 
-/// Compares the policy with both fixed modes, on the disks and loads of one seed.
+/// Compares the policy with both fixed choices, on the disks and loads of one seed.
 ///
 /// # Panics
-/// The policy reaches less than half of the better mode.
+/// The policy reaches less than half of the better choice.
 #[must_use]
 pub fn run(seed: u64) -> Outcome {
     let random = &mut Random::new(seed);
     let (broker, phases) = any_case(random);
-    let throughputs = |mode, phases: &[(Speed, Load)]| {
-        let measured = measure(Broker { mode, ..broker }, phases, PHASE_BYTES);
+    let throughputs = |pinned, phases: &[(Speed, Load)]| {
+        let measured = measure(Broker { pinned, ..broker }, phases, PHASE_BYTES);
         [0, 1].map(|phase| measured[phase].bytes_per_s)
     };
-    let [journal, segment, policy] =
-        [Some(Mode::Journal), Some(Mode::Segment), None].map(|mode| throughputs(mode, &phases));
+    let [journal, segment] = FIXED.map(|fixed| throughputs(Some(fixed), &phases));
     let best = [0, 1].map(|phase| journal[phase].max(segment[phase]));
-    let mut lighter = phases;
-    for ((_, load), best) in lighter.iter_mut().zip(best) {
+    let mut offered = phases;
+    for ((_, load), best) in offered.iter_mut().zip(best) {
         load.bytes_per_s = best * between(random, 60.0, 150.0) as f64 / 100.0;
     }
-    let light = throughputs(None, &lighter);
-    let misses = [0, 1].map(|phase| {
-        let offered = lighter[phase].1.bytes_per_s;
-        let [j, s, p, l] = [journal, segment, policy, light].map(|all| all[phase] / 1e6);
-        let share = (p / j.max(s).max(l)).min(l / j.max(s).min(offered / 1e6));
-        let figures = format!(
-            "phase {phase}, MB/s: journal {j:.1}, segment {s:.1}, policy {p:.1}, and {l:.1} at the \
-             offered load; {} shards, {:.0?}",
-            broker.shards, lighter[phase]
-        );
-        assert!(share >= 0.5, "{figures}");
-        (share < 0.9).then_some(figures)
+    let [percents, offered_percents] = [phases, offered].map(|phases| {
+        let reached = throughputs(None, &phases);
+        Vec::from_iter((0..phases.len()).map(|at| {
+            let percent = 100.0 * reached[at] / best[at].min(phases[at].1.bytes_per_s);
+            assert!(percent >= 50.0, "{percent:.0}% with {broker:?} in {:.0?}", phases[at]);
+            percent as u32
+        }))
     });
     let wins = |a: [f64; 2], b: [f64; 2]| (0..2).map(|at| u64::from(a[at] > 1.2 * b[at])).sum();
-    Outcome {
-        wins: [wins(journal, segment), wins(segment, journal)],
-        miss: misses.into_iter().flatten().next(),
-    }
+    Outcome { wins: [wins(journal, segment), wins(segment, journal)], percents, offered_percents }
 }

@@ -7,6 +7,7 @@
 //! log that lacks records must report that instead of opening.
 
 use model::record_batch::BatchBuilder;
+use model::write_rule::Threshold;
 use model::{
     BrokerId, Compression, DirectoryId, LeaderEpoch, LogSettings, Offset, PartitionIndex,
     RecordBatch, TopicId, TopicPartition,
@@ -21,7 +22,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::directory::data_dir::DataDir;
-use storage::write_policy::{Mode, SharedPolicy};
+use storage::write_policy::SharedPolicy;
 use storage::{
     Delivery, FetchBounds, Journal, LeftTails, Log, LogDir, Read, Replay, StorageError, TailCache,
     replay,
@@ -109,7 +110,7 @@ struct Machine {
     has_shared_memory: bool,
     open_files: usize,
     unsynced_bytes: u64,
-    /// The write policy, if the simulation keeps changing its mode.
+    /// The write policy, if the simulation keeps changing its threshold.
     policy: Option<Arc<SharedPolicy>>,
 }
 
@@ -277,10 +278,12 @@ struct Opened {
 }
 
 impl Life {
-    /// Chooses the write mode of the next flush, and returns whether that flush is durable.
+    /// Chooses the threshold for the next flush, and returns whether that flush is durable.
     fn choose_flush(&self, random: &mut Random) -> bool {
         if let Some(policy) = &self.machine.policy {
-            policy.fix(Mode::ALL[random.below(Mode::ALL.len() as u64) as usize]);
+            let bytes = 1 << random.below(22);
+            let thresholds = [Threshold::exactly(bytes - 1), Threshold::around(bytes.into())];
+            policy.pin(thresholds[random.below(2) as usize]);
         }
         !random.one_in(3)
     }

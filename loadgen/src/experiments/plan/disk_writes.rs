@@ -4,14 +4,17 @@ use super::conditions::{Conditions, DEFAULTS, Software};
 use super::traffic::{BATCH_HEADER_BYTES, Load, Traffic, rounds};
 use model::io_sizes::{
     IDLE_FRAME_DELAY, JOURNAL_BYTES_MAX, JOURNAL_BYTES_PER_LOG, JOURNAL_ENTRY_BYTES, JOURNAL_FILES,
-    MANY_LOGS, MEDIUM_FLUSH_BYTES, TAIL_CACHE_BYTES_MAX, WRITE_BEHIND_BYTES, WRITE_FACTOR_MAX,
-    WRITTEN_AFTER, WRITTEN_BYTES,
+    MANY_LOGS, TAIL_CACHE_BYTES_MAX, WRITE_BEHIND_BYTES, WRITE_FACTOR_MAX, WRITTEN_AFTER,
+    WRITTEN_BYTES,
 };
 use model::limits::DISK_BLOCK_BYTES;
+use model::write_rule::{Flush, Need, Threshold, journaled_share};
 use std::ops::Add;
 
 const BLOCK_BYTES: f64 = DISK_BLOCK_BYTES as f64;
-const JOURNALED_BYTES_MAX: f64 = MEDIUM_FLUSH_BYTES as f64;
+/// A plan leaves the disk headroom, so the broker keeps its default threshold.
+const THRESHOLD: Threshold = Threshold::DEFAULT;
+const FSYNC: Need = Need::Fsync { unsynced_bytes: 0 };
 /// Linux writes a dirty file back after this time.
 const WRITEBACK_S: f64 = 30.0;
 /// The further writes and the commits of the file system for each fsync of a checkpoint. The write
@@ -59,6 +62,11 @@ struct Appends<'l> {
     /// The produce requests and fetch responses, and their appends to single logs.
     arrivals: f64,
     flushes: f64,
+}
+
+/// Whether the broker sends a flush of this size through the journal.
+fn is_journaled(bytes: f64, need: Need) -> bool {
+    journaled_share(Flush { bytes: bytes.ceil() as u32, need }, THRESHOLD) > 0.0
 }
 
 /// The mean padding of a frame of `bytes` to whole blocks, if it has this mean number of records.
@@ -165,7 +173,9 @@ impl Appends<'_> {
         let after_s = WRITTEN_AFTER.as_secs_f64();
         let timed = self.logs_within(after_s) / after_s;
         let writes = timed.max(self.bytes / (f64::from(WRITTEN_BYTES) * WRITE_FACTOR_MAX as f64));
-        if self.logs() >= MANY_LOGS as f64 && self.bytes / writes <= JOURNALED_BYTES_MAX {
+        if self.logs() >= MANY_LOGS as f64
+            && is_journaled(self.bytes / writes, Need::OneOfManyWrites)
+        {
             // The logs that are due together share a journal frame.
             let frames = self.logs() / 8.0;
             let journal_bytes =
@@ -196,15 +206,15 @@ impl Load {
     fn journaled_shares(&self, sent: &Traffic) -> (f64, f64) {
         let (record, mean) = (self.stored_record_bytes(), sent.bytes / sent.batches);
         let full = self.full_batch_bytes();
-        if full <= JOURNALED_BYTES_MAX || record + BATCH_HEADER_BYTES > JOURNALED_BYTES_MAX {
-            let all = f64::from(u8::from(full <= JOURNALED_BYTES_MAX));
+        if is_journaled(full, FSYNC) || !is_journaled(record + BATCH_HEADER_BYTES, FSYNC) {
+            let all = f64::from(u8::from(is_journaled(full, FSYNC)));
             return (all, all);
         }
         // The records of a batch vary as in a Poisson distribution, unless it is full.
         let deviation = ((mean - record).max(0.0) * record).sqrt() * (1.0 - (mean / full).powi(4));
         let deviation = deviation.max(BLOCK_BYTES / 2.0);
         let below =
-            |bytes: f64| 1.0 / (1.0 + (1.7 * (bytes - JOURNALED_BYTES_MAX) / deviation).exp());
+            |bytes: f64| 1.0 / (1.0 + (1.7 * (bytes - THRESHOLD.bytes()) / deviation).exp());
         (below(mean + deviation * deviation / mean), below(mean))
     }
 
@@ -239,13 +249,13 @@ impl Load {
         }
         let (of_bytes, of_flushes) = self.journaled_shares(sent);
         let direct = all.part(1.0 - of_bytes, 1.0 - of_flushes).direct();
-        if !is_peak || self.stored_record_bytes() > JOURNALED_BYTES_MAX {
+        if !is_peak || !is_journaled(self.stored_record_bytes(), FSYNC) {
             return all.part(of_bytes, of_flushes).journaled() + direct;
         }
-        let small = JOURNALED_BYTES_MAX * self.lingered_batches(at) / sent.bytes;
+        let small = THRESHOLD.bytes() * self.lingered_batches(at) / sent.bytes;
         let low = all
             .part(
-                if self.full_batch_bytes() > JOURNALED_BYTES_MAX { small.min(1.0) } else { 1.0 },
+                if is_journaled(self.full_batch_bytes(), FSYNC) { 1.0 } else { small.min(1.0) },
                 1.0,
             )
             .journaled();

@@ -65,8 +65,8 @@ impl Case {
             ..Conditions::local(Software::Weir)
         };
         let mut case = Self { sample, load, at, warmup_s: 0.0, measured_s: 0.0 };
-        // The model describes the default write mode. The write policy tries others on a disk that
-        // is always busy with writes of 2 ms or more, and a direct write takes two of these.
+        // The model describes the default threshold. The write policy moves it on a disk that
+        // is always busy with slow writes, and a direct write takes two of these.
         let usage = case.predicted();
         let is_direct =
             usage.journal_bytes < 0.9 * usage.traffic.bytes * load.even_shares().replica;

@@ -23,7 +23,7 @@ pub(super) fn put(node: &Node, out: &mut String) {
     let name = "weir_directory_write_limit";
     put_header(out, name);
     for dir in &node.dirs {
-        let (path, current) = (dir.path.to_string_lossy(), dir.policy.limit());
+        let (path, current) = (dir.path.to_string_lossy(), dir.policy.report().limit);
         for (limit, text) in Limit::ALL {
             let value = u8::from(current == Some(limit));
             let _ = writeln!(out, "{name}{{dir=\"{}\",limit=\"{text}\"}} {value}", label(&path));

@@ -1,9 +1,10 @@
 //! Runs a few seeds of the disk simulation, and fixed loads on a cloud volume and a consumer SSD.
 
+use model::write_rule::Threshold;
 use runtime::simulated::Speed;
-use sim::disk_simulation::{Broker, Load, Measured, measure, run};
-use storage::write_policy::{Limit, Mode};
-use testkit::seeds::{run_distribution, run_seeds};
+use sim::disk_simulation::{Broker, FIXED, Load, Measured, Outcome, measure, run};
+use storage::write_policy::Limit;
+use testkit::seeds::run_seeds;
 
 const GP3: Speed = Speed {
     latency_ns: 1_000_000,
@@ -30,23 +31,36 @@ fn on(speed: Speed, load: Load, broker: Broker, mib: usize) -> Measured {
     measure(broker, &[(speed, load)], mib << 20)[0]
 }
 
+/// Runs the seeds, and checks the median and the fifth percentile of the policy's throughput.
+fn check_distribution(simulation: &str, seeds: u64) {
+    let add = |sum: &mut Outcome, one: &Outcome| {
+        sum.wins = [0, 1].map(|at| sum.wins[at] + one.wins[at]);
+        sum.percents.extend(&one.percents);
+        sum.offered_percents.extend(&one.offered_percents);
+    };
+    let (Outcome { wins, percents, offered_percents }, enough) =
+        run_seeds(simulation, seeds, run, add);
+    if !enough {
+        return;
+    }
+    assert!(wins.iter().all(|count| *count > 0), "one choice always wins: {wins:?}");
+    for mut percents in [percents, offered_percents] {
+        percents.sort_unstable();
+        let [median, fifth] = [50, 5].map(|rank| percents[percents.len() * rank / 100]);
+        assert!(median >= 97 && fifth >= 85, "median {median}%, fifth percentile {fifth}%");
+    }
+}
+
 #[test]
 #[ignore = "slow: cargo xtask check"]
 fn disks_guarantees_hold() {
-    let add = |sum: &mut [u64; 2], one: &[u64; 2]| *sum = [sum[0] + one[0], sum[1] + one[1]];
-    let one = |seed| {
-        let outcome = run(seed);
-        assert_eq!(outcome.miss, None);
-        outcome.wins
-    };
-    let (wins, enough) = run_seeds("disks", 3, one, add);
-    assert!(!enough || wins.iter().all(|count| *count > 0), "one mode always wins: {wins:?}");
+    check_distribution("disks", 20);
 }
 
 #[test]
 #[ignore = "a distribution: cargo xtask check --long --parts models"]
-fn policy_is_near_the_better_mode_for_most_disks_and_loads() {
-    run_distribution(100, 0.08, |seed| run(seed).miss);
+fn policy_is_near_the_better_fixed_choice_for_most_disks_and_loads() {
+    check_distribution("", 100);
 }
 
 #[test]
@@ -71,7 +85,11 @@ fn policy_names_the_limit_of_a_saturated_disk_and_none_of_a_lightly_loaded_one()
         (SSD, Load { bytes_per_s: 1e6, batches: 2, ..KEYED }, 4, None),
         (Speed { iops: 100, bytes_per_s: 1 << 30, ..GP3 }, overload, 150, Some(Limit::Iops)),
     ] {
-        assert_eq!(on(speed, load, Broker::default(), mib).limit, limit, "{speed:?} {load:?}");
+        assert_eq!(
+            on(speed, load, Broker::default(), mib).report.limit,
+            limit,
+            "{speed:?} {load:?}"
+        );
     }
 }
 
@@ -86,7 +104,7 @@ fn policy_names_no_limit_if_more_requests_in_flight_would_raise_the_throughput()
             let phases = [(first, load), (slow, load), (slow, Load { in_flight: 40, ..load })];
             let found = measure(Broker::default(), &phases, 30 << 20);
             assert!(found[2].bytes_per_s > 1.5 * found[1].bytes_per_s, "{found:?}");
-            assert_eq!(found[1].limit, None, "{first:?} {slow:?} {load:?}");
+            assert_eq!(found[1].report.limit, None, "{first:?} {slow:?} {load:?}");
         }
     }
 }
@@ -98,7 +116,7 @@ fn light_load_has_no_limit_and_the_usual_latency_after_flushes_become_slow() {
     for (load, mib) in [(trickle, 2), (Load { bytes_per_s: 10e6, batches: 1, ..README }, 40)] {
         let [slowed, slow] = [fast, SSD]
             .map(|first| measure(Broker::default(), &[(first, load), (SSD, load)], mib << 20)[1]);
-        assert_eq!(slowed.limit, None, "{load:?}");
+        assert_eq!(slowed.report.limit, None, "{load:?}");
         assert!(slowed.latency_ms[1] < 1.5 * slow.latency_ms[1], "{slowed:?} {slow:?}");
     }
 }
@@ -106,8 +124,8 @@ fn light_load_has_no_limit_and_the_usual_latency_after_flushes_become_slow() {
 #[test]
 fn policy_changes_nothing_on_a_disk_that_keeps_up() {
     let fast = Speed { flush_ns: 0, bytes_per_s: 2 << 30, ..SSD };
-    let [policy, fixed] = [None, Some(Mode::Balanced)]
-        .map(|mode| on(fast, README, Broker { mode, ..Broker::default() }, 200));
+    let [policy, fixed] = [None, Some(Threshold::DEFAULT)]
+        .map(|pinned| on(fast, README, Broker { pinned, ..Broker::default() }, 200));
     assert_eq!((policy.iops, policy.latency_ms), (fixed.iops, fixed.latency_ms));
 }
 
@@ -116,8 +134,8 @@ fn policy_changes_nothing_on_a_disk_that_keeps_up_despite_slow_spells() {
     let fast = Speed { flush_ns: 0, bytes_per_s: 2 << 30, ..SSD };
     let slow = Speed { latency_ns: 2_000_000, ..fast };
     let phases = [fast, fast, fast, slow].map(|speed| (speed, README)).repeat(4);
-    let [policy, fixed] = [None, Some(Mode::Balanced)].map(|mode| {
-        let measured = measure(Broker { mode, ..Broker::default() }, &phases, 12 << 20);
+    let [policy, fixed] = [None, Some(Threshold::DEFAULT)].map(|pinned| {
+        let measured = measure(Broker { pinned, ..Broker::default() }, &phases, 12 << 20);
         Vec::from_iter(measured.iter().map(|phase| (phase.iops, phase.latency_ms)))
     });
     assert_eq!(policy, fixed);
@@ -133,7 +151,7 @@ fn new_broker_meets_its_schedule_on_a_cloud_volume_with_few_and_with_many_partit
 }
 
 #[test]
-fn first_trial_is_repeated_at_once_if_a_burst_allowance_ends_during_it() {
+fn policy_recovers_if_the_burst_credit_ends_during_its_first_probe() {
     for burst_ms in [120, 160, 200, 240] {
         let (iops, bytes_per_s) = (GP3.iops / 5, GP3.bytes_per_s / 5);
         let speed = Speed {
@@ -149,7 +167,7 @@ fn first_trial_is_repeated_at_once_if_a_burst_allowance_ends_during_it() {
 }
 
 #[test]
-fn trials_do_not_delay_a_load_that_only_just_exceeds_the_bandwidth_of_the_journal() {
+fn probes_do_not_delay_a_load_that_only_just_exceeds_the_bandwidth_of_the_journal() {
     let found = on(GP3, Load { bytes_per_s: 70e6, ..README }, Broker::default(), 1_500);
     assert!(found.latency_ms[1] < 40.0, "{found:?}");
 }
@@ -162,7 +180,7 @@ fn disk_with_slow_flushes_sustains_the_default_load() {
 
 #[test]
 fn sixteen_shards_need_at_most_half_as_many_operations_again_as_one() {
-    let broker = |shards| Broker { shards, journal_bytes: (24 << 20, 0), mode: None };
+    let broker = |shards| Broker { shards, journal_bytes: (24 << 20, 0), pinned: None };
     let [one, many] = [1, 16].map(|shards| on(GP3, KEYED, broker(shards), 200));
     assert!(many.iops <= 1.5 * one.iops && many.bytes_per_s > 19.5e6, "{one:?} {many:?}");
 }
@@ -174,4 +192,54 @@ fn full_journal_slows_producers_down_without_costing_more_operations() {
         .map(|bytes_per_s| on(GP3, Load { partitions: 500, bytes_per_s, ..KEYED }, broker, 40));
     let cost = |one: Measured| one.iops / one.bytes_per_s;
     assert!(cost(heavy) <= cost(light), "{light:?} {heavy:?}");
+}
+
+#[test]
+fn many_keyed_partitions_use_the_bandwidth_and_the_operations_at_once() {
+    let bytes_per_s = f64::INFINITY;
+    let load =
+        Load { partitions: 288, batch_bytes: 3_000, batches: 288, in_flight: 10, bytes_per_s };
+    let [journal, segment, policy] = [Some(FIXED[0]), Some(FIXED[1]), None]
+        .map(|pinned| on(GP3, load, Broker { pinned, ..Broker::default() }, 600));
+    let better = journal.bytes_per_s.max(segment.bytes_per_s);
+    assert!(policy.bytes_per_s > 1.05 * better, "{policy:?} {journal:?} {segment:?}");
+    assert!((0.2..0.9).contains(&policy.report.journaled_share), "{policy:?}");
+}
+
+#[test]
+fn light_load_on_a_spinning_disk_with_four_shards_waits_no_longer_than_its_queue() {
+    let spinning = Speed { latency_ns: 8_000_000, iops: 150, ..GP3 };
+    let load = Load { partitions: 48, batches: 1, bytes_per_s: 5e5, ..KEYED };
+    let found = on(spinning, load, Broker { shards: 4, ..Broker::default() }, 8);
+    // A record waits for half a round of four frames, and then for a round and the disk's latency.
+    assert!(found.latency_ms[0] < 1.5 * 4.0 * 1e3 / 150.0 + 8.0, "{found:?}");
+}
+
+#[test]
+fn light_load_stays_in_the_journal_after_the_latency_of_its_disk_has_grown() {
+    let slow = Speed { latency_ns: 4_000_000, iops: 5_000, jitter_percent: 50, ..GP3 };
+    for partitions in [12, 200] {
+        let load = Load { partitions, batches: 1, bytes_per_s: 5e6, ..README };
+        let found = measure(Broker::default(), &[(GP3, load), (slow, load)], 60 << 20)[1];
+        assert!(found.report.journaled_share > 0.9, "{found:?}");
+    }
+}
+
+#[test]
+fn pinned_threshold_holds_on_a_saturated_disk_and_shows_in_the_report() {
+    let load = Load { bytes_per_s: f64::INFINITY, ..README };
+    for (threshold, share) in [(Threshold::exactly(0), 0.0), (FIXED[0], 1.0)] {
+        let found = on(GP3, load, Broker { pinned: Some(threshold), ..Broker::default() }, 100);
+        assert_eq!((found.report.threshold, found.report.journaled_share), (threshold, share));
+    }
+}
+
+#[test]
+fn estimates_show_the_bandwidth_or_the_operations_of_a_saturated_disk() {
+    let load = Load { bytes_per_s: f64::INFINITY, ..README };
+    let costs = |speed| on(speed, load, Broker::default(), 200).report.costs;
+    let [bytes, operations] = [GP3, Speed { iops: 500, bytes_per_s: 1 << 30, ..GP3 }].map(costs);
+    let bandwidth = 1e9 / bytes.byte_ns / GP3.bytes_per_s as f64;
+    assert!((0.85..1.15).contains(&bandwidth), "{bytes:?}");
+    assert!(operations.direct_flush_ns > 5.0 * bytes.direct_flush_ns, "{bytes:?} {operations:?}");
 }
