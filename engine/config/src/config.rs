@@ -97,6 +97,8 @@ pub struct Config {
     pub default_shards_max: usize,
     /// The journal size per shard and log directory. 0 disables the journal.
     pub journal_bytes: u64,
+    /// The fixed size up to which flushes go through the journal. With `None`, it adapts.
+    pub journal_flush_bytes_max: Option<u32>,
     pub retention_check_ms: u64,
     /// `None` disables scrubbing.
     pub scrub_interval: Option<Duration>,
@@ -299,6 +301,7 @@ impl Config {
             cluster_id: values.cluster_id()?,
             default_shards_max: usize::MAX,
             journal_bytes: values.journal_bytes()?,
+            journal_flush_bytes_max: values.number("weir.journal.flush.bytes.max").try_into().ok(),
             retention_check_ms: number("log.retention.check.interval.ms") as u64,
             scrub_interval: Some(Duration::from_millis(number("weir.scrub.interval.ms") as u64))
                 .filter(|interval| !interval.is_zero()),
@@ -608,6 +611,12 @@ impl Values {
                 "weir.journal.bytes={bytes}: expected 0 or at least {JOURNAL_BYTES_MIN}"
             ));
         }
+        let flush_bytes = self.number("weir.journal.flush.bytes.max");
+        if bytes == 0 && flush_bytes > 0 {
+            return Err(format!(
+                "weir.journal.flush.bytes.max={flush_bytes} needs a journal, but weir.journal.bytes is 0"
+            ));
+        }
         Ok(bytes)
     }
 
@@ -757,6 +766,7 @@ mod tests {
             ("weir.pin.threads", "yes", "auto, true or false"),
             ("log.dirs", "a,,b", "different directories"),
             ("weir.journal.bytes", "5", "at least"),
+            ("weir.journal.flush.bytes.max", "-2", "2097152"),
             ("weir.durability", "ram", "memory"),
             ("group.min.session.timeout.ms", "1800001", "group.max.session.timeout.ms"),
             ("compression.type", "brotli", "zstd"),

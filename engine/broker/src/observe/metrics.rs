@@ -420,6 +420,28 @@ pub const METRICS: &[Metric] = &[
          for this limit: `bandwidth`, `iops` or `flushes`.",
     ),
     gauge(
+        "weir_directory_journaled_ratio",
+        "dir",
+        "Part of the log directory's most recently flushed bytes that went through the journal, from 0 to 1.",
+    ),
+    gauge(
+        "weir_directory_journal_threshold_bytes",
+        "dir",
+        "Size up to which a flush goes through the journal. `weir.journal.flush.bytes.max` pins it.",
+    ),
+    gauge(
+        "weir_directory_byte_cost_seconds",
+        "dir",
+        "Estimated disk time for writing one byte; the journal writes each byte twice. It is 0 until \
+         writes queue, and while the threshold is pinned.",
+    ),
+    gauge(
+        "weir_directory_direct_flush_cost_seconds",
+        "dir",
+        "Estimated further disk time for one flush that goes directly to its log segment. It is near 0 \
+         while the disk has IOPS to spare.",
+    ),
+    gauge(
         "weir_directory_quarantined_bytes",
         "dir",
         "Size of the `.doubtful` files in the quarantine: last writes that were invalid after a crash, and may have been acknowledged.",

@@ -78,6 +78,7 @@ use storage::directory::high_watermarks;
 use storage::directory::log_manager::{JournalStep, SharedDir, StepOutcome};
 use storage::directory::reserve::Reserve;
 use storage::directory::topic_changes::CatalogStore;
+use storage::write_policy::SharedPolicy;
 use storage::{Health, LeftTails, StorageError};
 
 /// The backoff after a journal could not be started for lack of disk space.
@@ -625,7 +626,7 @@ async fn start(mut config: Config, resources: &mut HostResources) -> Result<Star
     }
     let (losses, memory_dir) =
         take_over_tails(&found_dirs, &catalog, &mut recovery, resources).await;
-    let (dirs, shared) = watched(found_dirs, resources);
+    let (dirs, shared) = watched(found_dirs, &config, resources);
     let embedded =
         start_controller(&mut config, controller, &own_cluster_id, &owner, &mut resources.threads)?;
     let served = config.listeners.iter().zip(&addresses);
@@ -726,6 +727,7 @@ async fn find_left_tails(
 /// share.
 fn watched(
     found_dirs: Vec<(DataDir, Arc<Reserve>)>,
+    config: &Config,
     resources: &HostResources,
 ) -> (Vec<DataDir>, Vec<SharedDir>) {
     let left = Arc::new(AtomicUsize::new(found_dirs.len()));
@@ -738,7 +740,11 @@ fn watched(
         );
         let health = Arc::new(Health::new(on_failure));
         let (path, id) = (dir.path().to_owned(), dir.superblock().directory_id);
-        shared.push(SharedDir { path, id, health, reserve, policy: Arc::default() });
+        let policy = Arc::new(SharedPolicy::default());
+        if let Some(bytes) = config.journal_flush_bytes_max {
+            policy.pin(model::write_rule::Threshold::exactly(bytes));
+        }
+        shared.push(SharedDir { path, id, health, reserve, policy });
         dirs.push(dir);
     }
     (dirs, shared)
