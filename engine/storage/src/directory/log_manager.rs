@@ -726,13 +726,14 @@ impl LogManager {
         });
     }
 
-    /// Takes one step towards shrinking this shard's journal files to their configured size
-    /// (`Journal::shrink`), in each log directory that is online and not full.
+    /// Takes one step towards shrinking this shard's journal files to the size that its active
+    /// partitions need (`Journal::shrink`), in each log directory that is online and not full.
     pub fn shrink_journals(&self) {
         let is_usable =
             |home: &&Rc<LogDir>| !home.health().is_offline() && !home.reserve().is_disk_full();
-        let journals = self.homes.iter().filter(is_usable).filter_map(|home| home.journal());
-        journals.for_each(|journal| journal.shrink());
+        for home in self.homes.iter().filter(is_usable) {
+            home.journal().inspect(|journal| journal.shrink(home.cache.active_logs.count_max()));
+        }
     }
 
     /// Removes the files and journal entries of the offline partitions that `is_deleted` selects.

@@ -51,6 +51,8 @@ pub(crate) trait Tenant {
     /// Starts a background write to the segment of the bytes that are so far only in the journal or
     /// in the shared-memory tail cache.
     fn write_behind(self: Rc<Self>);
+    /// Writes the same bytes as `write_behind`, at the pace of the disk's other background I/O.
+    fn write_paced(self: Rc<Self>) -> Pin<Box<dyn Future<Output = Result<(), StorageError>>>>;
     /// The `Synced` journal entry with the position up to which the segments are fsynced.
     fn synced_entry(&self) -> Entry;
     /// Appends the log's entries for a journal snapshot to `out`.

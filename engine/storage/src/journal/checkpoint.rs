@@ -16,6 +16,8 @@ const WAVE_LOGS: usize = 32;
 const SHORT_WAVES: usize = 3;
 /// The part of the current file that is filled when a checkpoint should end.
 const FILLED_AT_END: f64 = 0.875;
+/// The number of calls of `hurry` after which all logs of a checkpoint are due.
+const HURRY_STEPS: f64 = 8.0;
 /// The longest time for which a wave waits for the current file to fill.
 const WAVE_DELAY_MAX: Duration = Duration::from_secs(2);
 /// The backoff after a transient error, such as a full disk.
@@ -36,6 +38,11 @@ impl Checkpoint {
     pub(super) fn on_filled(&self, filled: f64) {
         self.filled.set(self.filled.get().max(filled));
         self.on_filled.notify();
+    }
+
+    /// Advances the checkpoint by one step, as if the current file had filled further.
+    pub(super) fn hurry(&self) {
+        self.on_filled((self.filled.get() + FILLED_AT_END / HURRY_STEPS).min(FILLED_AT_END));
     }
 
     /// Whether the journal is full, and gets room without any help.

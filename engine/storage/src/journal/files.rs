@@ -16,6 +16,8 @@ pub(crate) struct JournalFiles {
     wanted_bytes: Cell<u64>,
     /// The size to which a file may grow beyond `wanted_bytes`.
     pub(crate) bytes_max: Cell<u64>,
+    /// An upper bound for the number of active logs, which limits that growth.
+    pub(crate) active_logs_max: Cell<usize>,
     /// The length of each file when it was last opened.
     lengths: [Cell<u64>; JOURNAL_FILES as usize],
     direct: bool,
@@ -42,6 +44,7 @@ impl JournalFiles {
             shard,
             wanted_bytes: Cell::default(),
             bytes_max: Cell::default(),
+            active_logs_max: Cell::new(usize::MAX),
             lengths: Default::default(),
             direct,
             zeroed: written.map(Cell::new),

@@ -24,14 +24,18 @@ impl Journal {
         self.files.bytes_max.set(file_bytes_max);
     }
 
-    /// Makes the journal switch to its next file if any of its files is larger than it may be. A
-    /// file shrinks when it is reused, so repeated calls shrink an idle journal too.
-    pub fn shrink(&self) {
+    /// Makes the journal switch to its next file if any of its files is larger than it may be with
+    /// at most `active_logs_max` active logs. A file shrinks when it is reused, so repeated calls
+    /// shrink an idle journal too.
+    pub fn shrink(&self, active_logs_max: usize) {
+        self.files.active_logs_max.set(active_logs_max);
         let is_too_large = |file| {
             let bytes = self.files.bytes_of(file);
             bytes > self.files.wanted_bytes() && bytes > self.next_file_bytes(file, 0)
         };
         if (0..JOURNAL_FILES).any(is_too_large) {
+            // The switch waits for the checkpoint, which no appends advance in an idle journal.
+            self.checkpoint.hurry();
             self.rotate_soon();
         }
     }
@@ -44,11 +48,13 @@ impl Journal {
         self.work.notify();
     }
 
-    /// The size that a file gets when it is overwritten. It grows with the `active` logs, and stays
-    /// while half as many logs exist. It does not shrink below four times the size of the snapshot
-    /// of partition state that begins each file.
-    pub(super) fn next_file_bytes(&self, sequence: u64, active: usize) -> u64 {
+    /// The size that a file gets when it is overwritten. It grows with those of the current file's
+    /// `users` that are still active, and stays while half as many logs are active. It does not
+    /// shrink below four times the size of the snapshot of partition state that begins each file.
+    pub(super) fn next_file_bytes(&self, sequence: u64, users: usize) -> u64 {
         let state = self.state.borrow();
+        let active = state.logs.len().min(self.files.active_logs_max.get());
+        let users = users.min(active);
         let carried = state.carried.values().flatten();
         let carried: usize = carried.map(|one| ENTRY_BYTES + one.entry.len as usize).sum();
         let snapshot = carried + 2 * ENTRY_BYTES * state.logs.len();
@@ -58,11 +64,11 @@ impl Journal {
             |logs: usize| (logs as u64 * JOURNAL_BYTES_PER_LOG).min(self.files.bytes_max.get());
         let own = self.files.bytes_of(sequence);
         let mut bytes = least;
-        if own.max(room_for(active)) > least {
+        if own.max(room_for(users)) > least {
             let free = fs::space(&self.data_dir).map_or(0, |(_, free)| free.max(0) as u64);
             // A volume that is filling up gets the space back.
-            let is_kept = own <= room_for(2 * state.logs.len()).min(free / 4);
-            let grown = room_for(active).min(free / FREE_SPACE_DIVISOR);
+            let is_kept = own <= room_for(2 * active).min(free / 4);
+            let grown = room_for(users).min(free / FREE_SPACE_DIVISOR);
             bytes = least.max(grown).max(if is_kept { own } else { 0 });
         }
         bytes - bytes % DISK_BLOCK_BYTES as u64

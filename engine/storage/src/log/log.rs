@@ -13,11 +13,12 @@ use crate::directory::log_dir::LogDir;
 use crate::directory::preallocation::Charge;
 use crate::directory::tenant::{Tenant, TenantMarks};
 use crate::journal::frame::{Entry, EntryKind, LogPosition};
+use crate::log::active_logs::CountedIn;
 use crate::log::leader_epochs::LeaderEpochs;
 use crate::log::left_tails::label;
 use crate::log::positions::{Reached, WritePositions};
 use crate::log::segment::{LogSegment, Slab};
-use model::io_sizes::{WRITE_FACTOR_MAX, WRITTEN_AFTER, WRITTEN_BYTES};
+use model::io_sizes::{WRITE_BEHIND_BYTES, WRITE_FACTOR_MAX, WRITTEN_AFTER, WRITTEN_BYTES};
 use model::limits::DISK_BLOCK_BYTES;
 use model::record_batch::stored_prefix;
 use model::{LeaderEpoch, LogSettings, Offset, RecordBatch, TopicPartition};
@@ -104,6 +105,7 @@ pub struct Log {
     pub(super) writes_behind: Cell<bool>,
     pub(super) background_sync: Cell<BackgroundSync>,
     holds_slabs: Cell<bool>,
+    counted_in: CountedIn,
     /// Every batch from this offset on has records. It is unknown before the first append.
     pub(super) empty_below: Cell<Option<Offset>>,
     /// The offset up to which the log is compacted. It is loaded on first use, and reset by a
@@ -289,6 +291,7 @@ impl Log {
             writes_behind: Cell::new(false),
             background_sync: Cell::default(),
             holds_slabs: Cell::new(false),
+            counted_in: CountedIn::default(),
             empty_below: Cell::new(None),
             cleaned_to: Cell::new(None),
             stored_start: Cell::new(Offset::ZERO),
@@ -626,6 +629,7 @@ impl Log {
         if let Some(journal) = &self.home.borrow().journal {
             journal.group.on_appended(bytes.len());
         }
+        self.home.borrow().cache.active_logs.on_append(&self.counted_in);
         if !self.holds_slabs.replace(true) {
             self.home().cache.on_holder(true);
         }
@@ -906,6 +910,12 @@ impl Tenant for Log {
 
     fn write_behind(self: Rc<Self>) {
         Self::write_behind(self);
+    }
+
+    fn write_paced(self: Rc<Self>) -> Pin<Box<dyn Future<Output = Result<(), StorageError>>>> {
+        Box::pin(
+            async move { self.home().paced(WRITE_BEHIND_BYTES.1, self.write_safe_bytes()).await },
+        )
     }
 
     fn synced_entry(&self) -> Entry {

@@ -3,6 +3,7 @@
 //! In: batches. Out: offsets, bytes, the written and durable positions. Never: other partitions.
 
 pub(crate) mod aborted_spans;
+pub(crate) mod active_logs;
 mod background_sync;
 mod background_write;
 pub mod cache_budget;

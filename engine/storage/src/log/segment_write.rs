@@ -210,13 +210,18 @@ impl Log {
             return;
         }
         runtime::spawn(async move {
-            self.begin_flush().await;
-            let safe = self.state.borrow().positions.safe();
-            let result = if self.is_offline() { Ok(()) } else { self.write_up_to(safe).await };
             // A failure is reported by the directory's health, or by the log's next flush.
-            let _ = self.end_flush(result);
+            let _ = self.write_safe_bytes().await;
             self.writes_behind.set(false);
         });
+    }
+
+    /// Takes the flush lock, and writes all bytes that are only in the journal or in shared memory.
+    pub(super) async fn write_safe_bytes(&self) -> Result<(), StorageError> {
+        self.begin_flush().await;
+        let safe = self.state.borrow().positions.safe();
+        let result = if self.is_offline() { Ok(()) } else { self.write_up_to(safe).await };
+        self.end_flush(result)
     }
 
     /// Writes the bytes up to `to` that are only in the journal or in shared memory to their

@@ -3,13 +3,14 @@
 
 use crate::directory::erasure::ErasureTimer;
 use crate::directory::tenant::Tenant;
+use crate::log::active_logs::ActiveLogs;
 use crate::log::cache_budget::CacheBudget;
 use model::io_sizes::WRITE_BEHIND_BYTES;
 use model::limits::SLAB_BYTES;
 use runtime::buffer::{ChunkPool, ChunkWriter};
 use runtime::clock::{self, Nanos};
 use runtime::lasting::TailMemory;
-use runtime::left_memory;
+use runtime::{Slice, left_memory};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::path::Path;
@@ -57,6 +58,9 @@ pub struct TailCache {
     oldest_max: Cell<usize>,
     /// The number of logs that hold slabs.
     holders: Cell<usize>,
+    pub(crate) active_logs: ActiveLogs,
+    /// Set while `evict_unwritten` runs.
+    is_evicting: Cell<bool>,
     /// The shared memory that backs the slabs, if any.
     lasting: Option<Arc<TailMemory>>,
     /// Whether the shared-memory file still existed at the last check, and the time of that check.
@@ -134,9 +138,10 @@ impl TailCache {
         is_claimed
     }
 
-    /// Releases the memory that this cache may no longer hold. The shard calls it periodically.
+    /// Releases the memory that this cache may no longer hold. The shard calls it once a second.
     /// Slabs that are not written yet, or that responses hold, are left for a later call.
-    pub fn trim(&self) {
+    pub fn trim(self: &Rc<Self>) {
+        self.active_logs.tick();
         self.return_borrowed();
         self.trims.set((self.trims.get() + 1) % PERIOD_TRIMS);
         if self.trims.get() == 0 {
@@ -146,7 +151,7 @@ impl TailCache {
 
     /// Returns the memory beyond this cache's fair share to the budget that all shards share, if
     /// that budget is short.
-    fn return_borrowed(&self) {
+    fn return_borrowed(self: &Rc<Self>) {
         let (before, fair) = (self.budget_bytes.get(), self.fair_bytes.get());
         let shared = self.shared.get().filter(|shared| before > fair && shared.is_contended());
         let Some(shared) = shared else { return };
@@ -158,6 +163,39 @@ impl TailCache {
             shared.release(before - bytes);
             self.lasting.iter().for_each(|memory| memory.release_free());
         }
+        // Without shared memory, the allocator keeps the pages of small slabs.
+        if self.lasting.is_none() && before - bytes >= EXCESS_BYTES_MIN {
+            runtime::process::trim_heap();
+        }
+        if bytes > fair && !self.is_evicting.replace(true) {
+            runtime::spawn(Rc::clone(self).evict_unwritten());
+        }
+    }
+
+    /// Evicts the oldest slabs beyond the fair share, after writing their logs one at a time. An idle
+    /// log has no other reason to write the bytes that the journal holds for it.
+    async fn evict_unwritten(self: Rc<Self>) {
+        let (slabs, mut slice) = (self.oldest.borrow().len(), Slice::begin());
+        for _ in 0..slabs {
+            while self.bytes_made() > self.fair_bytes.get() && self.release_one() {}
+            if self.bytes_made() <= self.fair_bytes.get() {
+                break;
+            }
+            let oldest = self.oldest.borrow().front().and_then(Weak::upgrade);
+            if let Some(log) = oldest.filter(|log| log.is_behind())
+                && log.write_paced().await.is_err()
+            {
+                break;
+            }
+            self.evict_oldest(&mut 0);
+            slice.yield_if_over().await;
+        }
+        self.is_evicting.set(false);
+    }
+
+    /// Frees one slab that no log and no response holds. Returns whether there was one.
+    fn release_one(&self) -> bool {
+        self.pools.borrow_mut().iter_mut().any(ChunkPool::release_one)
     }
 
     /// Returns the memory that an earlier burst took beyond the budget to the system, except what
@@ -179,10 +217,9 @@ impl TailCache {
     /// Frees unused slabs and evicts written ones until at most `bytes` are allocated, or until it
     /// has tried every slab.
     fn shrink_to(&self, bytes: usize) {
-        let release_one = || self.pools.borrow_mut().iter_mut().any(ChunkPool::release_one);
         let (mut tries, mut behind) = (self.oldest.borrow().len(), 0);
         while self.bytes_made() > bytes {
-            if !release_one() {
+            if !self.release_one() {
                 let Some(left) = tries.checked_sub(1) else { break };
                 tries = left;
                 self.evict_oldest(&mut behind);
@@ -272,6 +309,8 @@ impl TailCache {
             oldest: RefCell::default(),
             oldest_max: Cell::new(slabs * 2),
             holders: Cell::new(0),
+            active_logs: ActiveLogs::default(),
+            is_evicting: Cell::new(false),
             lasts: Cell::new((lasting.is_some(), Nanos::default())),
             lasting,
             erasure: ErasureTimer::default(),
@@ -279,7 +318,7 @@ impl TailCache {
         })
     }
 
-    /// The number of logs that hold slabs, which are the recently active ones.
+    /// The number of logs that hold slabs, which are the most recently written ones.
     pub(crate) fn holders(&self) -> usize {
         self.holders.get()
     }
@@ -287,7 +326,7 @@ impl TailCache {
     /// The size at which every active log can collect a full write-behind.
     #[must_use]
     pub fn wanted_bytes(&self) -> usize {
-        self.holders.get() * (WRITE_BEHIND_BYTES.1 + SLAB_BYTES)
+        self.holders.get().min(self.active_logs.count_max()) * (WRITE_BEHIND_BYTES.1 + SLAB_BYTES)
     }
 
     /// The journaled bytes that each log can collect before the cache needs their slabs.

@@ -1,4 +1,5 @@
-//! A journal with many active logs: its growth, its paced checkpoints, and its recovery in passes.
+//! A journal with many active logs: its growth and shrinking, its paced checkpoints, and its recovery
+//! in passes.
 
 use model::{
     BatchBuilder, Compression, DirectoryId, LeaderEpoch, LogSettings, Offset, PartitionIndex,
@@ -14,7 +15,7 @@ use std::time::Duration;
 use storage::directory::data_dirs::{Place, Recovery};
 use storage::directory::log_manager::{JournalStep, LogManagerConfig, SharedDir};
 use storage::journal::replay::replay_within;
-use storage::{KnownJournals, Log, LogManager, Reserve, TailCache};
+use storage::{CacheBudget, KnownJournals, Log, LogManager, Reserve, TailCache};
 
 const LOGS: usize = 80;
 const FILE_BYTES: u64 = 1 << 20;
@@ -108,6 +109,84 @@ fn grown_journal_loses_nothing_in_a_power_cut_and_recovers_in_little_memory() {
             assert!(deferred > 0 && logs.iter().all(|log| log.log_end() == Offset(rounds)));
         });
     }
+}
+
+/// Does what a shard does once a second, for this number of seconds. The `busy` logs get appends.
+async fn pass_seconds(
+    seconds: usize,
+    manager: &LogManager,
+    cache: &Rc<TailCache>,
+    busy: &[Rc<Log>],
+) {
+    for _ in 0..seconds {
+        for log in busy {
+            append(log);
+            log.flush(true).await.unwrap();
+        }
+        manager.shrink_journals();
+        cache.trim();
+        timer::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+#[test]
+fn grown_journal_stays_while_its_logs_are_active_and_shrinks_once_when_they_are_idle() {
+    for busy in [0, 1] {
+        let disk = disk_after(45);
+        let ends = simulate(&disk, async {
+            let cache = TailCache::new(32 << 20);
+            let (manager, logs, _) = start(&cache).await;
+            let grown = bytes_under(&disk, "/d/journal");
+            pass_seconds(10, &manager, &cache, &[]).await;
+            pass_seconds(25, &manager, &cache, &logs).await;
+            assert!(grown > 3 * FILE_BYTES && bytes_under(&disk, "/d/journal") >= grown);
+            pass_seconds(40, &manager, &cache, &logs[..busy]).await;
+            assert_eq!(bytes_under(&disk, "/d/journal"), 3 * FILE_BYTES);
+            let operations = disk.trace();
+            let frames = logs[0].home().journal().unwrap().frames();
+            pass_seconds(40, &manager, &cache, &[]).await;
+            assert_eq!(logs[0].home().journal().unwrap().frames(), frames);
+            assert_eq!(disk.trace(), operations, "an idle journal leaves the disk alone");
+            Vec::from_iter(logs.iter().map(|log| log.log_end()))
+        });
+        disk.power_cut(busy as u64);
+        simulate(&disk, async {
+            let (_manager, logs, _) = start(&TailCache::new(0)).await;
+            assert_eq!(Vec::from_iter(logs.iter().map(|log| log.log_end())), ends);
+        });
+    }
+}
+
+#[test]
+fn grown_tail_cache_shrinks_when_its_logs_are_idle_although_only_the_journal_has_their_records() {
+    simulate(&Disk::default(), async {
+        let (cache, budget) = (TailCache::new(32 << 20), Arc::new(CacheBudget::default()));
+        let resize = || {
+            let grown = cache.wanted_bytes().max(TailCache::BYTES_MIN);
+            cache.share(&budget, grown);
+            cache.extend_budget(grown - TailCache::BYTES_MIN);
+        };
+        resize();
+        let (manager, logs, _) = start(&cache).await;
+        for log in &logs {
+            append(log);
+            log.flush(true).await.unwrap();
+            resize();
+        }
+        let grown = cache.bytes_made();
+        assert!(grown > 8 * TailCache::BYTES_MIN, "{grown} bytes");
+        for second in 0..32 {
+            assert!(second > 15 || cache.bytes_made() == grown, "the logs are still active");
+            resize();
+            pass_seconds(1, &manager, &cache, &[]).await;
+        }
+        assert!(cache.bytes_made() <= TailCache::BYTES_MIN, "{} bytes", cache.bytes_made());
+        assert_eq!(budget.claimed(), 0);
+        for log in &logs {
+            let read = log.read_disk(Offset(0), 1, Offset(1), &mut Vec::new()).await;
+            assert!(read.unwrap() > 3_000);
+        }
+    });
 }
 
 /// Gives the directory a reserve of `bytes`, and leaves no other space free.

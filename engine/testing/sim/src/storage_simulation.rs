@@ -29,6 +29,7 @@ use storage::{
 };
 
 const DATA: &str = "/data";
+const JOURNALS: &str = "/data/journal";
 const LIVES: u64 = 6;
 
 /// The event counts of a run, for reports and to show that it exercised each case.
@@ -54,6 +55,8 @@ pub struct Outcome {
     pub truncated: u64,
     /// The journal frames that were written.
     pub frames: u64,
+    /// The number of times that a grown journal shrank because its logs counted as idle.
+    pub idle_shrinks: u64,
     /// A hash of every disk operation, which is equal for equal runs.
     pub trace: u64,
 }
@@ -71,6 +74,7 @@ impl Outcome {
         self.deleted += other.deleted;
         self.truncated += other.truncated;
         self.frames += other.frames;
+        self.idle_shrinks += other.idle_shrinks;
         self.trace ^= other.trace;
     }
 }
@@ -112,6 +116,8 @@ struct Machine {
     unsynced_bytes: u64,
     /// The write policy, if the simulation keeps changing its threshold.
     policy: Option<Arc<SharedPolicy>>,
+    /// Whether the logs sometimes count as idle, so that a grown journal shrinks.
+    shrinks_journal: bool,
 }
 
 fn partition(number: usize) -> TopicPartition {
@@ -157,6 +163,8 @@ pub fn run(seed: u64) -> Outcome {
         open_files: [2, 2000][seed as usize % 2],
         unsynced_bytes: [5_000, 1 << 30, 100_000, 1 << 30][seed as usize / 2 % 4],
         policy: (seed % 3 == 2).then(Arc::default),
+        // Journals grow only with a policy.
+        shrinks_journal: seed % 3 == 2 && seed % 9 != 2,
     });
     for life in 0..LIVES {
         machine.live_once(&mut random, seed.wrapping_mul(31) ^ life, life + 1 == LIVES);
@@ -448,6 +456,16 @@ impl Life {
                 done.notify();
             });
         }
+        if life.machine.shrinks_journal {
+            running.set(running.get() + 1);
+            let (life, running, done) = (Rc::clone(&life), Rc::clone(&running), Rc::clone(&done));
+            let journal = Rc::clone(opened.home.journal().expect("the directory has a journal"));
+            runtime::spawn(async move {
+                life.shrink_journal(&journal).await;
+                running.set(running.get() - 1);
+                done.notify();
+            });
+        }
         if life.fails {
             let mut random = Random::new(life.seed ^ 99);
             timer::sleep(Duration::from_micros(random.below(20_000))).await;
@@ -463,6 +481,21 @@ impl Life {
             return false;
         }
         life.end(opened).await
+    }
+
+    /// Lets the journal grow and shrink in turn, during the appends and after them.
+    async fn shrink_journal(&self, journal: &Journal) {
+        let (mut random, machine) = (Random::new(self.seed ^ 11), &self.machine);
+        let bytes = || -> u64 {
+            let files = machine.disk.files().into_iter();
+            files.filter(|(path, _)| path.starts_with(JOURNALS)).map(|(_, len)| len).sum()
+        };
+        for _ in 0..self.appends {
+            let (is_idle, before) = (random.one_in(2), bytes());
+            journal.shrink(if is_idle { 0 } else { usize::MAX });
+            timer::sleep(Duration::from_micros(random.below(20_000))).await;
+            machine.outcome.borrow_mut().idle_shrinks += u64::from(is_idle && bytes() < before);
+        }
     }
 
     async fn end(&self, opened: Opened) -> bool {

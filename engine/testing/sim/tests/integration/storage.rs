@@ -10,6 +10,7 @@ fn storage_guarantees_hold() {
         assert!(total.verified > 1_000 && total.power_cuts > 50 && total.kills > 20, "{total:?}");
         assert!(total.flips > 5 && total.reported > 0 && total.frames > 100, "{total:?}");
         assert!(total.lies > 5 && total.failures > 5 && total.deleted > 50, "{total:?}");
+        assert!(total.idle_shrinks > 5, "{total:?}");
     }
 }
 
