@@ -18,6 +18,8 @@ pub struct RemoteConfig {
     pub uploads_max: usize,
     /// The time after which records are uploaded although they do not fill an object.
     pub upload_interval: Duration,
+    /// The memory of the whole broker for records that await their upload.
+    pub upload_buffer_bytes: usize,
     /// The memory of the whole broker for records that were read from the store.
     pub cache_bytes: usize,
     /// The time for which an object stays in the store after it was removed from the head object
@@ -74,6 +76,7 @@ impl Values {
             object_bytes: self.number("weir.remote.object.bytes") as usize,
             uploads_max: self.number("weir.remote.uploads.max") as usize,
             upload_interval: time("weir.remote.upload.interval.ms"),
+            upload_buffer_bytes: self.number("weir.remote.upload.buffer.bytes") as usize,
             cache_bytes: self.number("weir.remote.cache.bytes") as usize,
             delete_delay: time("weir.remote.delete.delay.ms"),
             deleted_topic_retention: time("weir.remote.deleted.topic.retention.ms"),

@@ -446,6 +446,12 @@ settings! {
     "weir.remote.upload.interval.ms" = "3600000", Long("MS", 1, 1 << 40),
     "Time after which the leader uploads records that do not fill an object. A restore from the \
      bucket loses the records of up to this time.";
+    // Each 2 MiB can take two of the 65,530 memory mappings that a process may have.
+    "weir.remote.upload.buffer.bytes" = "17179869184", Long("BYTES", 0, 1 << 35),
+    "Memory in which leaders keep records until their upload, across all shards. The broker \
+     allocates it as records arrive, and uploads the records that do not fit from the disk. The \
+     default is reduced to what the other budgets leave of the memory limit, and to a third of that \
+     limit.";
     "weir.remote.cache.bytes" = "268435456", Long("BYTES", 1 << 20, 1 << 40),
     "Memory for records that were read from the store, across all shards. The default is reduced \
      to fit the memory limit.";

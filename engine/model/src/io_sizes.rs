@@ -22,6 +22,9 @@ pub const IDLE_FRAME_DELAY: Duration = Duration::from_millis(20);
 pub const WRITE_BEHIND_BYTES: (usize, usize) = (32 * 1024, 224 * 1024);
 /// The size to which the tail cache grows by default, for thousands of active partitions.
 pub const TAIL_CACHE_BYTES_MAX: usize = 512 << 20;
+/// By default, the upload buffers take at most this fraction of the memory limit, because lagging
+/// consumers need the page cache.
+pub const UPLOAD_BUFFER_MEMORY_DIVISOR: usize = 3;
 /// Bytes that are only in shared memory are written once they reach this size, or the age
 /// `WRITTEN_AFTER`.
 pub const WRITTEN_BYTES: u32 = SLAB_BYTES as u32;

@@ -36,6 +36,8 @@ pub struct ObjectBuilder {
     /// The buffer that is being filled, which will be appended to `body`. Buffers are filled
     /// completely, regardless of the bounds of chunks.
     buffer: Option<ChunkWriter>,
+    /// The bytes at the start of `buffer` that are in `body` already.
+    listed_bytes: usize,
     body: Vec<SharedBytes>,
     chunks: Vec<Chunk>,
     bytes: usize,
@@ -63,6 +65,7 @@ impl ObjectBuilder {
             open: None,
             buffers,
             buffer: None,
+            listed_bytes: 0,
             body,
             chunks,
             bytes: 0,
@@ -82,7 +85,23 @@ impl ObjectBuilder {
     /// Appends a copy of a batch to the object. The batch's last offset must be at or after the
     /// object's end offset.
     pub fn push(&mut self, batch: RecordBatch<'_>) {
+        self.push_without_bytes(batch);
         let mut bytes = batch.bytes();
+        while !bytes.is_empty() {
+            let capacity = self.chunk_bytes_max.max(1);
+            let buffer = self.buffer.get_or_insert_with(|| self.buffers.take(capacity));
+            bytes = &bytes[buffer.append(bytes)..];
+            if buffer.remaining() == 0 {
+                self.list_buffer();
+                (self.buffer, self.listed_bytes) = (None, 0);
+            }
+        }
+    }
+
+    /// Appends a batch as `push` does, but does not copy it. `share` must supply its bytes before
+    /// the next `push`.
+    pub fn push_without_bytes(&mut self, batch: RecordBatch<'_>) {
+        let bytes = batch.bytes();
         if self.open.as_ref().is_some_and(|open| open.bytes + bytes.len() > self.chunk_bytes_max) {
             self.close_chunk();
         }
@@ -92,14 +111,12 @@ impl ObjectBuilder {
         open.crc.update(bytes);
         open.max_timestamp = batch.max_timestamp().max(open.max_timestamp);
         (self.end, self.bytes) = (batch.last_offset().plus(1), self.bytes + bytes.len());
-        while !bytes.is_empty() {
-            let capacity = self.chunk_bytes_max.max(1);
-            let buffer = self.buffer.get_or_insert_with(|| self.buffers.take(capacity));
-            bytes = &bytes[buffer.append(bytes)..];
-            if buffer.remaining() == 0 {
-                self.close_buffer();
-            }
-        }
+    }
+
+    /// Supplies the bytes of the batches that `push_without_bytes` has appended.
+    pub fn share(&mut self, pieces: impl Iterator<Item = SharedBytes>) {
+        self.list_buffer();
+        self.body.extend(pieces);
     }
 
     /// Appends a copy of a batch that is in no log yet. The copy gets the object's end offset as
@@ -131,8 +148,11 @@ impl ObjectBuilder {
         });
     }
 
-    fn close_buffer(&mut self) {
-        self.body.extend(self.buffer.take().map(|buffer| buffer.share(0..buffer.filled())));
+    fn list_buffer(&mut self) {
+        if let Some(buffer) = self.buffer.as_ref().filter(|it| it.filled() > self.listed_bytes) {
+            self.body.push(buffer.share(self.listed_bytes..buffer.filled()));
+            self.listed_bytes = buffer.filled();
+        }
     }
 
     /// Adds the producer state as of `end` and the footer, under a new name. `aborted` must have
@@ -156,7 +176,9 @@ impl ObjectBuilder {
         written_ms: i64,
     ) -> NewObject {
         self.close_chunk();
-        self.close_buffer();
+        self.list_buffer();
+        let body_bytes: usize = self.body.iter().map(|piece| piece.len()).sum();
+        assert_eq!(body_bytes, self.bytes, "the body has the bytes of every batch");
         let max_timestamp = self.chunks.iter().map(|chunk| chunk.max_timestamp).max().unwrap_or(-1);
         let snapshot = producers.encode(self.end);
         let footer = Footer { chunks: self.chunks, aborted }.encode(name);

@@ -27,6 +27,7 @@ mod object;
 pub mod objects;
 pub mod offset_history;
 mod owner;
+pub mod pieces;
 pub mod rebuild;
 mod salvage;
 pub mod snapshot_format;
@@ -34,6 +35,8 @@ pub mod snapshot_slot;
 #[cfg(test)]
 mod tests;
 pub mod topics;
+pub mod upload_buffer;
+pub mod upload_memory;
 
 pub use compaction::CompactionPolicy;
 pub use encoding::{Decoder, Encoder};

@@ -192,6 +192,10 @@ pub struct ChunkWriter {
     filled: u32,
 }
 
+// SAFETY: both pointers refer to memory that `chunk` keeps alive and that is tied to no thread. A
+// writer that moves to another thread is still the only writer of its chunk.
+unsafe impl Send for ChunkWriter {}
+
 /// Copies of at least this many bytes bypass the CPU caches.
 #[cfg(any(test, target_arch = "x86_64"))]
 const PAST_CACHE_BYTES_MIN: usize = 8 * 1024;

@@ -104,9 +104,23 @@ pub fn online_cpus() -> Option<usize> {
 /// The physical memory of the machine in bytes.
 #[must_use]
 pub fn machine_memory() -> Option<usize> {
+    meminfo_bytes(&read(Path::new("/proc/meminfo"))?, "MemTotal:")
+}
+
+/// The memory that the machine could still give to its processes without swapping, and its physical
+/// memory, in bytes. A simulated machine has neither.
+#[must_use]
+pub fn available_memory() -> Option<(usize, usize)> {
+    if IS_SIMULATED.get() {
+        return None;
+    }
     let info = read(Path::new("/proc/meminfo"))?;
-    let total = info.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    total.trim().strip_suffix(" kB")?.parse::<usize>().ok()?.checked_mul(1024)
+    meminfo_bytes(&info, "MemAvailable:").zip(meminfo_bytes(&info, "MemTotal:"))
+}
+
+fn meminfo_bytes(info: &str, name: &str) -> Option<usize> {
+    let value = info.lines().find_map(|line| line.strip_prefix(name))?;
+    value.trim().strip_suffix(" kB")?.parse::<usize>().ok()?.checked_mul(1024)
 }
 
 /// The CPUs that the calling thread may run on.

@@ -6,6 +6,7 @@ use crate::partitions::rejected_batches::Rejections;
 use crate::partitions::remote_log::{Recorded, Tier};
 use metadata::effective_config::Flushing;
 use partition::{InSyncReplicas, Leader};
+use remote_storage::upload_buffer::UploadBuffer;
 use std::rc::Rc;
 use storage::Log;
 
@@ -17,6 +18,7 @@ pub(crate) struct PartitionHandover {
     /// The tiered storage state, as the arguments of `Tier::new`. The new shard reads the head
     /// object (the partition's manifest in the bucket) again.
     tier: (bool, Recorded),
+    upload_buffer: Option<UploadBuffer>,
     refusals: Rejections,
     role: Role,
     in_sync: Option<InSyncReplicas>,
@@ -56,11 +58,14 @@ impl HostedPartition {
         self.closing.set(true);
         self.log.changed().notify();
         self.wake_all(host);
+        // The log's slabs stay with this shard.
+        while self.tier.buffer_next(&self.log, &mut Vec::new()) {}
         PartitionHandover {
             name: self.name.clone(),
             leader: self.leader.borrow().clone(),
             producers: self.producers.hand_over(),
             tier: (self.tier.has_store, self.tier.recorded.get()),
+            upload_buffer: self.tier.upload_buffer.take(),
             refusals: self.rejections.hand_over(),
             role: self.role(),
             in_sync: self.in_sync.take(),
@@ -71,8 +76,9 @@ impl HostedPartition {
 
 impl PartitionHandover {
     pub(crate) fn resume(self, log: Rc<Log>) -> Rc<HostedPartition> {
-        let Self { name, leader, producers, tier, refusals, role, in_sync, flushing } = self;
+        let Self { name, leader, producers, tier, refusals, role, in_sync, flushing, .. } = self;
         let tier = Tier::new(tier.0, tier.1);
+        tier.upload_buffer.replace(self.upload_buffer);
         let mut hosted = HostedPartition::new(name, leader, log, producers, tier, flushing, role);
         (hosted.rejections, hosted.in_sync) = (refusals, in_sync.into());
         Rc::new(hosted)

@@ -8,7 +8,9 @@ use config::logging::warning;
 use model::{BatchBuilder, LeaderEpoch, Marker, Offset, Producer, ProducerId, RecordBatch};
 use partition::{Aborted, GAP_MAX, Producers};
 use remote_storage::objects::StoredHead;
+use remote_storage::upload_buffer::{RUN_BYTES, UploadBuffer};
 use remote_storage::{Decoder, Encoder, Head, ObjectName};
+use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::turns::{Turn, Turns};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -122,6 +124,9 @@ pub(crate) struct Tier {
     /// The offsets at which fetches have waited for further chunks, and whether that wait lasts.
     pub(crate) awaited: RefCell<BTreeMap<Offset, bool>>,
     pub(crate) leader: Cell<Option<Box<LeaderState>>>,
+    /// The records that await their upload. Only a leader has them, because the log of a follower
+    /// may be truncated.
+    pub(crate) upload_buffer: RefCell<Option<UploadBuffer>>,
     pub(crate) status: Cell<TierStatus>,
     /// The error of the last maintenance, if it is a lasting one.
     pub(crate) failure: RefCell<Option<String>>,
@@ -404,6 +409,20 @@ impl Tier {
             self.recorded.set(Recorded { gaps_below: None, ..self.recorded.get() });
         }
         Ok(())
+    }
+
+    /// Copies the next records from the tail cache to the upload buffer, if there is one and it has
+    /// room. Returns whether more could follow at once. `pieces` is empty before and after.
+    pub(crate) fn buffer_next(&self, log: &Log, pieces: &mut Vec<SharedBytes>) -> bool {
+        let mut buffer = self.upload_buffer.borrow_mut();
+        let Some(buffer) = buffer.as_mut().filter(|buffer| buffer.may_grow()) else { return false };
+        let Some(offsets) = log.read_next_cached(buffer.end(), RUN_BYTES, pieces) else {
+            return false;
+        };
+        let has_more = offsets.end < log.flushed().written;
+        let is_copied = (has_more || buffer.is_worthwhile(pieces)) && buffer.push(offsets, pieces);
+        pieces.clear();
+        is_copied && has_more
     }
 
     /// Notes a commit marker that this leader appends.

@@ -123,6 +123,7 @@ impl HostedPartition {
     /// leader.
     fn resign(&self, host: &impl Host) {
         self.role.set(Role::Follower);
+        self.tier.upload_buffer.take();
         self.currency.set(Currency::default());
         *self.in_sync.borrow_mut() = None;
         self.term.set(self.term.get() + 1);

@@ -5,8 +5,8 @@ use crate::partitions::remote_log::{LeaderState, Stall, TierStatus};
 use crate::remote_storage::compaction::Compaction;
 use crate::remote_storage::leader::Leadership;
 use crate::remote_storage::{
-    bootstrap, compaction, disabling, eviction, garbage, identity, reads, rollback, sole_process,
-    topic_deletion, upload,
+    bootstrap, buffering, compaction, disabling, eviction, garbage, identity, reads, rollback,
+    sole_process, topic_deletion, upload,
 };
 use crate::shard::partition_watch::PartitionWatch;
 use crate::shard::shard::Shard;
@@ -43,6 +43,7 @@ pub(crate) fn start(shard: &Rc<Shard>) {
     }
     shard.remote.enable(shard.node.cluster_id());
     spawn(schedule(Rc::clone(shard)));
+    spawn(buffering::follow_tail_cache(Rc::clone(shard)));
     if shard.id() == 0 {
         spawn(identity::establish(Rc::clone(shard)));
         spawn(rollback::watch(Rc::clone(shard)));

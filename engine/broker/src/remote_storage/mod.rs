@@ -8,6 +8,7 @@ mod aborted_list;
 mod agreement;
 pub(crate) mod awaited_upload;
 mod bootstrap;
+mod buffering;
 mod compaction;
 mod compaction_pass;
 mod disabling;

@@ -2,20 +2,26 @@
 //!
 //! Objects are delimited by offsets and not by segments, because replicas roll their segments at
 //! different offsets. They hold only records that are durable on this broker and whose transactions
-//! are decided.
+//! are decided. The records come from the upload buffer where it has them, and otherwise from the log.
 
+use crate::partitions::hosted_partition::HostedPartition;
 use crate::partitions::log_walk::walk_while;
 use crate::partitions::remote_log::Stall;
+use crate::remote_storage::buffering;
 use crate::remote_storage::leader::Leadership;
 use config::logging::{event, log_at};
 use metadata::effective_config::TieringRules;
-use model::{LeaderEpoch, Offset};
+use model::{LeaderEpoch, Offset, RecordBatch};
 use partition::Producers;
 use remote_storage::builder::{NewObject, ObjectBuilder, header_crc};
 use remote_storage::failure::Failure;
-use remote_storage::{Chunk, Entry, Head, ObjectName};
+use remote_storage::pieces::{Batches, slices};
+use remote_storage::upload_buffer::UploadBuffer;
+use remote_storage::{Entry, Head, ObjectName};
+use runtime::buffer::SharedBytes;
 use runtime::{Slice, clock};
 use std::sync::atomic::Ordering::Relaxed;
+use storage::Log;
 
 const READ_BYTES: usize = 1024 * 1024;
 /// One update of the partition's manifest in the bucket adds at most this many objects, unless more
@@ -76,7 +82,7 @@ async fn due(
 /// from its timestamp. The producer chooses the timestamp, so an impossible one counts as long ago.
 async fn appended_ms(leader: &Leadership<'_>, offset: Offset) -> i64 {
     let (log, first) = (&leader.hosted.log, std::cell::Cell::new(None));
-    let visit = |batch: model::RecordBatch<'_>| {
+    let visit = |batch: RecordBatch<'_>| {
         first.set(first.get().or(Some(batch.max_timestamp())));
         Ok(())
     };
@@ -108,7 +114,7 @@ impl Due {
 }
 
 /// Updates the figures of the upload lag. It needs no request, so it also works during an outage.
-pub(super) async fn report_lag(hosted: &crate::partitions::hosted_partition::HostedPartition) {
+pub(super) async fn report_lag(hosted: &HostedPartition) {
     let from = hosted.tier.head().map_or(Offset::ZERO, |head| head.end).max(hosted.log.log_start());
     let bytes = hosted.log.bytes_from(from).await.unwrap_or(0);
     let is_due = hosted.log.active_segment_base() > from;
@@ -256,6 +262,72 @@ async fn producers_at_end(leader: &mut Leadership<'_>, head: &Head) -> Result<Pr
     }
 }
 
+/// A data object under construction, with the state that its batches build up.
+struct Draft {
+    builder: ObjectBuilder,
+    /// The object ends at or before this offset, and with the batch that reaches this size.
+    below: Offset,
+    object_bytes: usize,
+    producers: Producers,
+    epochs: Vec<(LeaderEpoch, Offset)>,
+    last_header_crc: u32,
+    joined: Vec<u8>,
+}
+
+impl Draft {
+    /// Adds the batches in `pieces`, until the object is complete or one of them is corrupt. If they
+    /// are from the upload buffer, `buffered_from` is their first offset, and they are not copied.
+    fn add(
+        &mut self,
+        hosted: &HostedPartition,
+        pieces: &[SharedBytes],
+        buffered_from: Option<Offset>,
+    ) {
+        let Self { builder, producers, epochs, .. } = self;
+        let written_ms = hosted.log.last_write_at(builder.end()).min(clock::unix_ms());
+        let (mut batches, mut shared_bytes) = (Batches::new(pieces, &mut self.joined), 0);
+        let mut base = buffered_from;
+        while builder.bytes() < self.object_bytes
+            && let Some(batch) = batches.next_batch()
+            && (builder.end()..self.below).contains(&batch.last_offset())
+        {
+            if !is_intact(&hosted.log, batch, base) {
+                hosted.warn_limited(&event!(
+                    "A batch in memory is corrupt, and is not uploaded from there; check this \
+                     machine's memory.",
+                    offset = builder.end()
+                ));
+                break;
+            }
+            if epochs.last().is_none_or(|(epoch, _)| *epoch < batch.leader_epoch()) {
+                epochs.push((batch.leader_epoch(), builder.end()));
+            }
+            producers.on_batch(batch, batch.base_offset(), written_ms);
+            if buffered_from.is_some() {
+                builder.push_without_bytes(batch);
+                (base, shared_bytes) = (Some(builder.end()), shared_bytes + batch.bytes().len());
+            } else {
+                builder.push(batch);
+            }
+            producers.on_written(builder.end());
+            self.last_header_crc = header_crc(batch);
+        }
+        if shared_bytes > 0 {
+            builder.share(slices(pieces, 0..shared_bytes));
+        }
+    }
+}
+
+/// Whether a batch is unchanged. A batch from the upload buffer has its expected `base` offset, and
+/// is compared with the log in the fields that its CRC does not cover.
+fn is_intact(log: &Log, batch: RecordBatch<'_>, base: Option<Offset>) -> bool {
+    let belongs_at = |base| {
+        batch.base_offset() == base
+            && log.epoch_of(batch.last_offset()).is_none_or(|epoch| epoch == batch.leader_epoch())
+    };
+    batch.crc_matches() && base.is_none_or(belongs_at)
+}
+
 /// Builds the partition's next data object, from the batches that follow the end offset of `head`
 /// (its manifest) and end at or before `below`.
 async fn cut(
@@ -267,39 +339,34 @@ async fn cut(
     let (log, object_bytes) = (&hosted.log, config.remote.object_bytes);
     let mut producers = producers_at_end(leader, head).await?;
     producers.set_limit(config.producer_ids_max);
-    let mut builder =
-        ObjectBuilder::new(head.end, object_bytes, leader.shard.node.remote.buffers());
-    let (mut epochs, mut last_header_crc) = (Vec::<(LeaderEpoch, Offset)>::new(), 0);
+    let builder = ObjectBuilder::new(head.end, object_bytes, leader.shard.node.remote.buffers());
+    let (epochs, joined) = (Vec::new(), Vec::new());
+    let mut draft =
+        Draft { builder, below, object_bytes, producers, epochs, last_header_crc: 0, joined };
     let (mut pieces, mut slice) = (Vec::new(), Slice::begin());
-    while builder.end() < below && builder.bytes() < object_bytes {
-        let from = builder.end();
+    buffering::update(leader.shard, hosted.id, &mut pieces, &mut slice).await;
+    while draft.builder.end() < below && draft.builder.bytes() < object_bytes {
+        let from = draft.builder.end();
         leader.check()?;
-        log.home().paced(READ_BYTES, log.read_disk(from, READ_BYTES, below, &mut pieces)).await?;
-        let written_ms = log.last_write_at(from).min(clock::unix_ms());
-        let joined = (pieces.len() > 1)
-            .then(|| pieces.iter().map(|piece| &piece[..]).collect::<Vec<_>>().concat());
-        let bytes =
-            joined.as_deref().or(pieces.first().map(|piece| &piece[..])).unwrap_or_default();
-        for batch in Chunk::batches(bytes) {
-            if builder.bytes() >= object_bytes
-                || !(builder.end()..below).contains(&batch.last_offset())
-            {
-                break;
-            }
-            if epochs.last().is_none_or(|(epoch, _)| *epoch < batch.leader_epoch()) {
-                epochs.push((batch.leader_epoch(), builder.end()));
-            }
-            producers.on_batch(batch, batch.base_offset(), written_ms);
-            builder.push(batch);
-            producers.on_written(builder.end());
-            last_header_crc = header_crc(batch);
+        let buffer = &hosted.tier.upload_buffer;
+        let buffered_from = buffer.borrow().as_ref().and_then(|it| it.read(from, &mut pieces));
+        if buffered_from.is_none() {
+            log.home()
+                .paced(READ_BYTES, log.read_disk(from, READ_BYTES, below, &mut pieces))
+                .await?;
         }
+        draft.add(hosted, &pieces, buffered_from);
         pieces.clear();
         slice.yield_if_over().await;
-        if builder.end() == from {
-            break;
+        if draft.builder.end() == from {
+            if buffered_from.is_none() {
+                break;
+            }
+            // The log has these records too.
+            buffer.borrow_mut().iter_mut().for_each(UploadBuffer::clear);
         }
     }
+    let Draft { builder, mut producers, epochs, last_header_crc, .. } = draft;
     let end = builder.end();
     // A deletion may have removed the aborted transactions of these offsets meanwhile.
     if end == head.end || log.log_start() > head.end {

@@ -3,7 +3,7 @@
 //! A setting that the operator gave is kept. A default is reduced where it would not fit.
 
 use config::{Config, PinThreads};
-use model::io_sizes::{JOURNAL_BYTES_MAX, TAIL_CACHE_BYTES_MAX};
+use model::io_sizes::{JOURNAL_BYTES_MAX, TAIL_CACHE_BYTES_MAX, UPLOAD_BUFFER_MEMORY_DIVISOR};
 use runtime::mailbox::QUEUE_CAPACITY;
 
 const KIB: usize = 1024;
@@ -16,6 +16,8 @@ const MAILBOX_BYTES: usize = 128 * QUEUE_CAPACITY;
 const SPARE_BYTES_MIN: usize = 40 * MIB;
 /// By default there is at most one shard per this much memory.
 const MEMORY_PER_SHARD: usize = 64 * MIB;
+/// The upload buffers leave 1/10 of the memory limit to what has no budget, such as producer state.
+const UNBUDGETED_SHARE: usize = 10;
 /// The journals of all shards and directories on a volume take at most 1/10 of it.
 const JOURNAL_SHARE: u64 = 10;
 /// The most memory for journaled appends during the recovery of one log directory.
@@ -100,6 +102,7 @@ pub(crate) fn worst_case_bytes(config: &Config, shards: usize) -> usize {
         + 2 * config.spare_buffers * MIB;
     shards * of_shard
         + remote_bytes(config)
+        + config.remote.store.as_ref().map_or(0, |_| config.remote.upload_buffer_bytes)
         + 7 * config.queued_request_bytes_max / 2
         + 2 * config.queued_response_bytes_max
         + config.request_bytes_max as usize
@@ -114,7 +117,7 @@ fn remote_bytes(Config { remote, .. }: &Config) -> usize {
 /// Divides the `spare` memory among the caches and budgets, and returns warnings about explicit
 /// settings that do not fit. The request budget is held up to 3.5 times and the response budget
 /// twice, so the shares add up to about three quarters when everything is full at once. Tiered
-/// storage adds an eighth.
+/// storage adds an eighth, and its upload buffers get what is left.
 fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) -> Vec<String> {
     let share = |parts: usize| (spare / parts / MIB).max(1) * MIB;
     let mut warnings = Vec::new();
@@ -158,6 +161,14 @@ fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) ->
         config.receive_chunk_bytes.min((spare / 1024).max(64 * KIB).next_multiple_of(64 * KIB));
     config.spare_buffers = config.spare_buffers.min(share(64 * shards) / MIB);
     config.journal_read_bytes_max = (spare / 8).min(RECOVERY_BYTES * config.data_dirs.len());
+    if config.remote.store.is_some() {
+        let wanted = std::mem::take(&mut config.remote.upload_buffer_bytes);
+        let others = worst_case_bytes(config, shards) + limit / UNBUDGETED_SHARE;
+        let most =
+            limit.saturating_sub(others).min(limit / UPLOAD_BUFFER_MEMORY_DIVISOR) / MIB * MIB;
+        config.remote.upload_buffer_bytes =
+            fit(config, "weir.remote.upload.buffer.bytes", wanted, most);
+    }
     // A sustained load fills the cache, so beyond the limit the kernel would kill the broker.
     let most = (limit / 2 / shards / MIB).max(1) * MIB;
     if config.tail_cache_bytes > most {
@@ -261,6 +272,17 @@ mod tests {
         assert_eq!(fitted(&explicit, &host(2, 256 * MIB)).unwrap().0.remote.object_bytes, 32 * MIB);
         let without = fitted(&[], &host(2, 64 * MIB)).unwrap().0;
         assert!(!without.derived.keys().any(|name| name.starts_with("weir.remote.")));
+    }
+
+    #[test]
+    fn upload_buffers_get_the_memory_that_is_left_unless_their_size_is_set() {
+        let store = ("weir.remote.storage.url", "file:///bucket");
+        let mib = |pairs: &[_], limit| {
+            fitted(pairs, &host(2, limit)).unwrap().0.remote.upload_buffer_bytes / MIB
+        };
+        let defaults = [128 * MIB, 24 * GIB, 256 * GIB].map(|limit| mib(&[store], limit));
+        assert_eq!(defaults, [0, 8 * 1024, 16 * 1024]);
+        assert_eq!(mib(&[store, ("weir.remote.upload.buffer.bytes", "8388608")], 128 * MIB), 8);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use remote_storage::cache::{CacheMemory, ChunkCache};
 use remote_storage::failure::Failure;
 use remote_storage::objects::Archive;
 use remote_storage::snapshot_format::TopicEntry;
+use remote_storage::upload_memory::UploadMemory;
 use remote_storage::{Fenced, ObjectName};
 use runtime::clock::{self, Nanos};
 use runtime::spare_chunks::SpareChunks;
@@ -70,6 +71,7 @@ pub(crate) struct RemoteNode {
     /// epoch, or zero. The first is for the metadata, and the second for the offsets.
     pub(crate) snapshots_fail_since_ms: [AtomicI64; 2],
     pub(crate) cache_memory: Arc<CacheMemory>,
+    pub(crate) upload_memory: Arc<UploadMemory>,
     pub(crate) copy_throttle: Throttle,
     pub(crate) fetch_throttle: Throttle,
     /// The number of objects that are in memory for their upload.
@@ -146,6 +148,7 @@ impl RemoteNode {
             cut_ms: AtomicI64::new(i64::MIN),
             snapshots_fail_since_ms: Default::default(),
             cache_memory: CacheMemory::new(config.remote.cache_bytes),
+            upload_memory: UploadMemory::new(config.remote.upload_buffer_bytes),
             copy_throttle: Throttle::default(),
             fetch_throttle: Throttle::default(),
             uploads: AtomicUsize::new(0),

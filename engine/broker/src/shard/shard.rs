@@ -124,7 +124,7 @@ pub(crate) struct Shard {
     pub(crate) hosted: RefCell<FxHashMap<TopicPartition, Rc<HostedPartition>>>,
     pub(crate) hosted_changes: HostedChanges,
     pub(crate) logs: LogManager,
-    pub(super) cache: Rc<TailCache>,
+    pub(crate) cache: Rc<TailCache>,
     /// The catalog, which only shard 0 has.
     catalogue: OnceCell<Rc<Catalogue>>,
     pub(crate) traffic: TopicTraffic,

@@ -10,6 +10,7 @@ use model::limits::SLAB_BYTES;
 use runtime::buffer::{ChunkPool, ChunkWriter};
 use runtime::clock::{self, Nanos};
 use runtime::lasting::TailMemory;
+use runtime::notify::Notify;
 use runtime::{Slice, left_memory};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -29,6 +30,9 @@ const PERIOD_TRIMS: u8 = 3;
 /// Unneeded memory is released only above this size and above an eighth of the budget, because a
 /// release splits huge pages. The shared-memory file grows in pages of this size.
 const EXCESS_BYTES_MIN: usize = 2 << 20;
+/// `until_advanced` returns once new slabs have taken this fraction of the cache. Its caller then has
+/// the time of all other parts to read the records before they are evicted.
+const ADVANCE_DIVISOR: usize = 8;
 
 /// The slab sizes. A few logs get large slabs. Many logs get small ones, so that all fit into the
 /// budget.
@@ -61,6 +65,9 @@ pub struct TailCache {
     pub(crate) active_logs: ActiveLogs,
     /// Set while `evict_unwritten` runs.
     is_evicting: Cell<bool>,
+    /// The size of the slabs that logs have taken since `until_advanced` last returned.
+    advanced_bytes: Cell<usize>,
+    on_advanced: Notify,
     /// The shared memory that backs the slabs, if any.
     lasting: Option<Arc<TailMemory>>,
     /// Whether the shared-memory file still existed at the last check, and the time of that check.
@@ -311,6 +318,8 @@ impl TailCache {
             holders: Cell::new(0),
             active_logs: ActiveLogs::default(),
             is_evicting: Cell::new(false),
+            advanced_bytes: Cell::new(0),
+            on_advanced: Notify::default(),
             lasts: Cell::new((lasting.is_some(), Nanos::default())),
             lasting,
             erasure: ErasureTimer::default(),
@@ -380,9 +389,24 @@ impl TailCache {
             self.oldest_max.set((self.bytes_max / SLAB_BYTES * 2).max(2 * oldest.len()));
         }
         oldest.push_back(log);
+        self.advanced_bytes.set(self.advanced_bytes.get() + CLASSES[class]);
+        if self.has_advanced() {
+            self.on_advanced.notify();
+        }
         assert_eq!(slab.filled(), 0, "a fresh slab is empty");
         assert_eq!(slab.capacity(), CLASSES[class], "the slab has the requested size class");
         slab
+    }
+
+    /// Waits until appends have filled another part of the cache. It serves one task, which must
+    /// read all new records before they are evicted.
+    pub async fn until_advanced(&self) {
+        self.on_advanced.until(|| self.has_advanced().then_some(())).await;
+        self.advanced_bytes.set(0);
+    }
+
+    fn has_advanced(&self) -> bool {
+        self.advanced_bytes.get() >= self.budget_bytes.get() / ADVANCE_DIVISOR
     }
 
     /// Takes an empty slab of the same size as `other`. The cache is within its budget again once

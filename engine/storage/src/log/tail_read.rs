@@ -5,6 +5,7 @@ use crate::log::segment::Header;
 use model::Offset;
 use model::limits::BATCH_HEADER_BYTES;
 use runtime::buffer::SharedBytes;
+use std::ops::Range;
 
 impl Log {
     /// Reads from the tail cache. Appends to `out` the batch that holds `offset` and those after
@@ -58,6 +59,40 @@ impl Log {
             (empty_bytes, offset) = (empty_bytes + wanted, first.last_offset.plus(1));
         }
         Some(ReadEnd { bytes: empty_bytes, end: offset })
+    }
+
+    /// Appends to `out` the first cached batch that ends after `from`, and those that follow it in its
+    /// segment, up to `bytes_max` in all. It returns only whole, written batches, and at least one.
+    /// The result is their offsets, or `None` if the cache has no such batch.
+    pub fn read_next_cached(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+        out: &mut Vec<SharedBytes>,
+    ) -> Option<Range<Offset>> {
+        let state = self.state.borrow();
+        let safe = state.positions.safe();
+        if from >= safe.offset {
+            return None;
+        }
+        (state.segment_of(from)..=safe.segment).find_map(|index| {
+            let segment = &state.segments[index];
+            let oldest = || Some((segment.boundary, segment.header_at(segment.boundary)?));
+            let found = state.locate_cached(index, from.max(segment.base)).or_else(oldest);
+            let (start, first) = found.filter(|(_, first)| first.last_offset >= from)?;
+            let room = state.end_cached(index, safe.offset)?.checked_sub(start)? as usize;
+            let room = room.min(bytes_max.max(first.bytes as usize));
+            let (mut bytes, mut end) = (0, first.base_offset);
+            while let Some(next) = segment.header_at(start + bytes)
+                && bytes as usize + next.bytes as usize <= room
+            {
+                (bytes, end) = (bytes + next.bytes, next.last_offset.plus(1));
+            }
+            (bytes > 0).then(|| {
+                segment.share_cached(start, start + bytes, out);
+                first.base_offset..end
+            })
+        })
     }
 
     /// Whether a batch without records may be at or after this offset.

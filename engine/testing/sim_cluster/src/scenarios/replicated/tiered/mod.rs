@@ -2,6 +2,8 @@
 //!
 //! In: a seed. Out: what was checked, or a panic. Never: real files, sockets or time.
 
+#[cfg(test)]
+mod buffer_scenes;
 pub(crate) mod cluster;
 #[cfg(test)]
 mod deletion_scenes;
