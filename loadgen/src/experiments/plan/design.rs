@@ -10,6 +10,7 @@ use super::resource::Resource;
 use super::traffic::{Load, Traffic};
 use super::usage::{Costs, Usage};
 use super::workload::{Layout, Workload};
+use model::io_sizes::UPLOAD_BUFFER_MEMORY_DIVISOR;
 
 /// The defaults of `segment.ms` and `log.retention.check.interval.ms`.
 const SEGMENT_S: f64 = 7.0 * 86_400.0;
@@ -85,6 +86,8 @@ pub(super) struct Design<'o> {
     /// The usage of the busiest broker at the peak, and its shares.
     pub(super) usage: Usage,
     pub(super) shares: Shares,
+    /// The share of the uploaded bytes that it reads from its disk.
+    pub(super) upload_reads: f64,
     pub(super) price_per_hour: f64,
     pub(super) disk: Disk,
     pub(super) needs: Vec<Need>,
@@ -94,6 +97,36 @@ pub(super) struct Design<'o> {
 /// The replicas that a broker holds by default, as Amazon recommends for MSK.
 pub(super) fn usual_replicas_max(cores: f64) -> f64 {
     (250.0 * cores).clamp(1000.0, 4000.0)
+}
+
+/// The share of its uploaded bytes that a broker with `memory_bytes` reads from its disk, if it leads
+/// `led` of a load of `bytes_per_s`. Weir reads those that do not fit into its upload buffers when
+/// all partitions fill their objects at the same time.
+fn upload_reads(
+    at: &Conditions,
+    load: &Load,
+    bytes_per_s: f64,
+    led: f64,
+    memory_bytes: f64,
+) -> f64 {
+    if !load.is_tiered || at.software == Software::Kafka {
+        return f64::from(u8::from(load.is_tiered));
+    }
+    let Tiering { object_bytes, segment_bytes, upload_interval_s, task_interval_s, .. } =
+        at.tiering;
+    let objects = load.partitions * object_bytes.min(segment_bytes);
+    let waiting = objects.min(bytes_per_s * upload_interval_s) + bytes_per_s * task_interval_s;
+    let buffers = (memory_bytes / UPLOAD_BUFFER_MEMORY_DIVISOR as f64)
+        .min(DEFAULTS.remote.upload_buffer_bytes as f64);
+    (1.0 - buffers / (waiting * led)).max(0.0)
+}
+
+/// The memory of a broker that stores `bytes_per_s`.
+fn needed_memory_gb(software: Software, bytes_per_s: f64) -> f64 {
+    match software {
+        Software::Weir => 2.0 + 4.0 * bytes_per_s / 1e9,
+        Software::Kafka => 5.0 + 30.0 * bytes_per_s / 1e9,
+    }
 }
 
 /// A limit, or else what the user's own server must sustain.
@@ -225,8 +258,8 @@ impl<'o> Question<'o> {
         let (shares, mean_traffic) = (self.shares(&mean), mean.traffic(&at));
         let usage = peak.usage(costs, &at, shares, true);
         let (bytes, busy, fill) = (usage.traffic.bytes, workload.headroom, workload.disk_fill);
-        let readers = peak.fanout.min(1.0) + f64::from(u8::from(layout.tiering));
-        let read = bytes * shares.leader * readers;
+        let upload_reads = upload_reads(&at, &peak, bytes, shares.leader, instance.memory_gb * 1e9);
+        let read = bytes * shares.leader * (peak.fanout.min(1.0) + upload_reads);
         let gb = self.retained_bytes(&mean, mean_traffic.bytes, bytes) * shares.replica / 1e9;
         let (mb_per_s, iops) = ((usage.disk_bytes + read) / 1e6, usage.iops + read / at.io_bytes);
         let [received, sent] = [usage.network_in / 1e6, usage.network_out / 1e6];
@@ -237,10 +270,7 @@ impl<'o> Question<'o> {
         };
         let wanted = Disk { gb: gb / fill, mb_per_s: needed.disk_mb, iops: needed.iops };
         let [disk, most] = self.disks(hardware, wanted);
-        let memory_gb = match costs.software {
-            Software::Weir => 2.0 + 4.0 * bytes * shares.replica / 1e9,
-            Software::Kafka => 5.0 + 30.0 * bytes * shares.replica / 1e9,
-        };
+        let memory_gb = needed_memory_gb(costs.software, bytes * shares.replica);
         let need = |resource, used, [own, most]: [f64; 2], share: f64| Need {
             resource,
             used,
@@ -280,6 +310,7 @@ impl<'o> Question<'o> {
             mean_traffic,
             usage,
             shares,
+            upload_reads,
             price_per_hour,
             disk,
             needs,

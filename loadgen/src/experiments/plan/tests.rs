@@ -186,6 +186,21 @@ fn every_resource_holds_at_the_peak_with_a_zone_lost() {
 }
 
 #[test]
+fn weir_reads_uploads_from_the_disk_only_if_its_waiting_records_exceed_a_share_of_the_memory() {
+    for_all(|seed, question, _| {
+        let Some(design) = question.with(|q| q.fixed.tiering = Some(true)).best() else { return };
+        let (store, memory) = (question.workload.store, design.hardware.instance.memory_gb * 1e9);
+        let waiting = design.mean.partitions * store.object_size + design.usage.traffic.bytes * 5.0;
+        if design.software() == Software::Kafka {
+            assert_eq!(design.upload_reads, 1.0, "seed {seed}");
+        } else if waiting * design.shares.leader <= (memory / 3.0).min(17e9) {
+            assert_eq!(design.upload_reads, 0.0, "seed {seed}");
+        }
+        assert!((0.0..=1.0).contains(&design.upload_reads), "seed {seed}");
+    });
+}
+
+#[test]
 fn the_winner_has_the_fewest_brokers_at_a_similar_price_and_each_leads_a_partition() {
     for_all(|seed, question, random| {
         let partitions = pick(random, &[None, Some(12.0), Some(50.0), Some(6000.0)]);

@@ -184,8 +184,8 @@ pub(super) fn calculation(design: &Design<'_>, need: &Need) -> String {
                 .to_owned()
         }
         _ => format!(
-            "the writes + {led} × {} for one lagging group and any uploads",
-            figure(design.mean.fanout.min(1.0) + uploads)
+            "the writes + {led} × {} for one lagging group and any uploads from the disk",
+            figure(design.mean.fanout.min(1.0) + design.upload_reads)
         ),
     }
 }
