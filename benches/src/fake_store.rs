@@ -10,11 +10,16 @@ pub(crate) struct Args {
     /// The delay of each response
     #[arg(long)]
     latency_ms: u64,
+    /// The rate of one request, or 0 for no limit
+    #[arg(long, default_value_t = 0)]
+    request_bytes_per_s: u64,
 }
 
 pub(crate) fn run(args: &Args) -> io::Result<()> {
     let (server, latency) = (FakeThread::start(), Duration::from_millis(args.latency_ms));
+    let rate = args.request_bytes_per_s;
     server.with(move |store| store.serve_benchmark(latency));
+    server.with(move |store| store.set_request_rate(rate));
     for command in io::stdin().lines() {
         println!("{}", execute(&server, &command?)?.join(" "));
     }

@@ -66,10 +66,19 @@ impl FakeStore {
             if is_cut {
                 body = body.slice(0..body.len() / 2);
             }
+            self.transfer(body.len()).await;
             let sent = stream.send(&mut vec![head, body]).await;
             if sent.is_err() || is_cut || fault == Some(Fault::CloseAfterResponse) {
                 return;
             }
+        }
+    }
+
+    /// Waits for the time that a body takes at the rate of one request.
+    async fn transfer(&self, bytes: usize) {
+        let rate = self.state.borrow().request_bytes_per_s;
+        if let Some(rate) = rate {
+            timer::sleep(Duration::from_secs_f64(bytes as f64 / rate.get() as f64)).await;
         }
     }
 
@@ -83,6 +92,7 @@ impl FakeStore {
         if let Some(latency) = latency {
             timer::sleep(latency).await;
         }
+        self.transfer(request.body_bytes).await;
         match fault {
             Some(Fault::Unavailable) => return Reply::error(503, "SlowDown"),
             Some(Fault::Denied) => return Reply::error(403, "AccessDenied"),

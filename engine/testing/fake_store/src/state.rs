@@ -6,6 +6,7 @@ use object_store::StoreConfig;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -59,6 +60,8 @@ pub(crate) struct State {
     pub(crate) needs_encryption: bool,
     /// The latency of every request while the store serves a benchmark.
     pub(crate) benchmark_latency: Option<Duration>,
+    /// The rate at which one request transfers its body, or the body of its response.
+    pub(crate) request_bytes_per_s: Option<NonZeroU64>,
     writes: u64,
     log: VecDeque<Request>,
     counts: BTreeMap<Operation, u64>,
@@ -127,6 +130,11 @@ impl FakeStore {
     /// so that it takes little CPU time from the broker beside it.
     pub fn serve_benchmark(&self, latency: Duration) {
         self.state.borrow_mut().benchmark_latency = Some(latency);
+    }
+
+    /// Limits each request to this rate, however many run at once, as S3 does. Zero removes the limit.
+    pub fn set_request_rate(&self, bytes_per_s: u64) {
+        self.state.borrow_mut().request_bytes_per_s = NonZeroU64::new(bytes_per_s);
     }
 
     /// Removes an object, and returns whether it existed.
