@@ -36,6 +36,21 @@ impl Bucket {
         Rc::new(Self { backend, store, anchor: OnceCell::new() })
     }
 
+    /// Lets this number of reads run at once, each on its own connection, if that is more than the
+    /// default. A directory has no connections.
+    pub fn allow_reads(&self, count: usize) {
+        if let Kind::S3(s3) = &self.backend.kind {
+            s3.allow_reads(count);
+        }
+    }
+
+    /// Like `allow_reads`, for uploads.
+    pub fn allow_uploads(&self, count: usize) {
+        if let Kind::S3(s3) = &self.backend.kind {
+            s3.allow_uploads(count);
+        }
+    }
+
     /// Names an object without which the location is not the store, as after an unmount. While it
     /// is missing, `get` fails instead of returning `None`, and a directory is neither changed nor
     /// listed.

@@ -26,6 +26,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 const DELETE_KEYS_MAX: usize = 1000;
+/// The reads and the uploads that run at once unless the owner of the handle allows more.
+const READS_MIN: usize = CONNECTIONS_MAX / 2;
+const UPLOADS_MIN: usize = CONNECTIONS_MAX / 4;
 
 /// A request before it is signed.
 struct Call<'a> {
@@ -62,13 +65,21 @@ impl S3 {
             client: Client::new(config.endpoint.clone(), store.tls.clone())
                 .through(&config.proxies),
             credentials: Credentials::new(config.credentials.as_ref(), &store, &config.proxies),
-            reads: Budget::new(CONNECTIONS_MAX / 2),
-            uploads: Budget::new(CONNECTIONS_MAX / 4),
+            reads: Budget::new(READS_MIN),
+            uploads: Budget::new(UPLOADS_MIN),
             others: Budget::new(CONNECTIONS_MAX / 4),
             store,
             config,
             counters,
         }
+    }
+
+    pub(crate) fn allow_reads(&self, count: usize) {
+        self.reads.set_max(count.max(READS_MIN));
+    }
+
+    pub(crate) fn allow_uploads(&self, count: usize) {
+        self.uploads.set_max(count.max(UPLOADS_MIN));
     }
 
     pub(crate) async fn get(&self, key: &str) -> Result<(Vec<u8>, Version), Failure> {
