@@ -11,7 +11,7 @@ use model::{
     BatchBuilder, ErrorCode, LeaderEpoch, Offset, PartitionIndex, RecordBatch, TopicId,
     TopicPartition, TopicRef,
 };
-use partition::{BatchAction, FetchMode, GAP_MAX};
+use partition::{BatchAction, FetchMode, GAP_MAX, Position};
 use runtime::Slice;
 use runtime::clock::{self};
 use runtime::timer;
@@ -64,12 +64,10 @@ impl ReplicaFetcher {
             let Some(one) = &requested.target().filter(|_| !self.excludes(at.id)) else {
                 continue;
             };
-            let is_following = one.hosted.role() != Role::Leader && !one.hosted.is_closing();
-            let now = one.position();
-            if !is_following || !self.follower.is_response_current(*at, now, self.is_still_led(one))
-            {
+            if !self.is_unchanged(one, *at) {
                 continue;
             }
+            let now = one.position();
             let parts = part.diverging.filter(|_| is_replica && part.error == ErrorCode::None);
             if let Some(EpochEnd { epoch, end_offset }) = parts {
                 let epoch_end = (LeaderEpoch(epoch), Offset(end_offset));
@@ -107,6 +105,14 @@ impl ReplicaFetcher {
             slice.yield_if_over().await;
         }
         Ok(())
+    }
+
+    /// Whether the replica still follows this source from the position `at`, so that a response which
+    /// continues from there applies.
+    fn is_unchanged(&self, one: &FetchTarget, at: Position) -> bool {
+        let is_following = one.hosted.role() != Role::Leader && !one.hosted.is_closing();
+        let now = one.position();
+        is_following && self.follower.is_response_current(at, now, self.is_still_led(one))
     }
 
     fn is_still_led(&self, one: &FetchTarget) -> bool {
@@ -176,7 +182,18 @@ impl ReplicaFetcher {
                 return None;
             }
         }
+        let mut slice = Slice::begin();
         while let Ok((batch, behind)) = RecordBatch::split_first(rest) {
+            // A response through the bucket may have hundreds of megabytes for one partition.
+            if self.bucket.is_bucket() && slice.is_over() {
+                let at = one.position();
+                timer::next_turn().await;
+                if !self.is_unchanged(one, at) {
+                    self.back_off(one.id);
+                    return None;
+                }
+                slice = Slice::begin();
+            }
             rest = behind;
             let (base, epoch) = (batch.base_offset(), batch.leader_epoch());
             let taken =
