@@ -200,9 +200,10 @@ fn during_an_outage_produce_continues_nothing_is_evicted_and_no_offset_is_out_of
         stage.set_faults(move |_| Some(fault));
         stage.set("local.retention.bytes", "1");
         stage.elect(leader);
+        // The leader reports the stall after the retries of up to two requests, which take 2.6 s.
         for _ in 0..4 {
             stage.write(2);
-            stage.pass(400);
+            stage.pass(700);
             let got = stage.fetch(leader, 0);
             let is_retried = matches!(got.error, ErrorCode::None | ErrorCode::KafkaStorageError);
             assert!(is_retried && got.next == 0, "{got:?}");
