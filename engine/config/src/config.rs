@@ -423,6 +423,12 @@ impl Config {
         self.controller.is_none() || self.member.is_some()
     }
 
+    /// Whether this broker has what replication through the bucket needs: a store and a rack.
+    #[must_use]
+    pub fn may_replicate_through_bucket(&self) -> bool {
+        self.remote.store.is_some() && self.member.as_ref().is_some_and(|it| it.rack.is_some())
+    }
+
     /// The time at which the first certificate in a TLS listener's chain expires, in milliseconds
     /// since the Unix epoch. This reads the keystore again.
     #[must_use]

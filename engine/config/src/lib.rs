@@ -36,7 +36,7 @@ mod values;
 
 pub use config::{Config, DeadLetterTopics, PinThreads, ShadowOf, TailShared};
 pub use environment::{Environment, mounted_config_file};
-pub use limits::{FetchSettings, ListenerLimits, QuotaWindows};
+pub use limits::{ExplicitFetchSizes, FetchSettings, ListenerLimits, QuotaWindows};
 pub use oauth::KeySetConfig;
 pub use observability::{LOG_FORMAT, parse_log_format};
 pub use reconfiguration::listener_overrides;

@@ -37,6 +37,20 @@ pub struct FetchSettings {
     pub replica_bytes_min: i32,
     /// `replica.fetch.wait.max.ms`, if it is set.
     pub replica_wait_ms: Option<i32>,
+    /// The sizes that also limit a fetch through the bucket.
+    pub explicit: ExplicitFetchSizes,
+}
+
+/// The fetch sizes that the operator has set. Their defaults do not apply to a fetch through the
+/// bucket, whose size follows the load.
+#[derive(Clone, Copy, Debug)]
+pub struct ExplicitFetchSizes {
+    /// `fetch.max.bytes`.
+    pub response_bytes_max: Option<i32>,
+    /// `replica.fetch.response.max.bytes`.
+    pub replica_response_bytes_max: Option<i32>,
+    /// `replica.fetch.max.bytes`.
+    pub replica_partition_bytes_max: Option<i32>,
 }
 
 /// The sample windows over which client quotas are measured.
@@ -92,7 +106,8 @@ impl Values {
     }
 
     pub(super) fn fetch_settings(&self) -> FetchSettings {
-        let (number, wait) = (|name| self.number(name) as i32, "replica.fetch.wait.max.ms");
+        let number = |name| self.number(name) as i32;
+        let explicit = |name| self.set.contains_key(name).then(|| number(name).max(1));
         FetchSettings {
             response_bytes_max: number("fetch.max.bytes"),
             checks_crcs: self.flag("weir.fetch.check.crcs"),
@@ -101,7 +116,12 @@ impl Values {
             replica_response_bytes_max: number("replica.fetch.response.max.bytes").max(1),
             replica_partition_bytes_max: number("replica.fetch.max.bytes").max(1),
             replica_bytes_min: number("replica.fetch.min.bytes").max(1),
-            replica_wait_ms: self.set.contains_key(wait).then(|| number(wait)),
+            replica_wait_ms: explicit("replica.fetch.wait.max.ms"),
+            explicit: ExplicitFetchSizes {
+                response_bytes_max: explicit("fetch.max.bytes"),
+                replica_response_bytes_max: explicit("replica.fetch.response.max.bytes"),
+                replica_partition_bytes_max: explicit("replica.fetch.max.bytes"),
+            },
         }
     }
 }

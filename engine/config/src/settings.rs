@@ -442,7 +442,8 @@ settings! {
     "Size at which the leader ends an object and uploads it. The default is reduced to fit the \
      memory limit.";
     "weir.remote.uploads.max" = "4", Int("N", 1, 1024),
-    "Maximum number of uploads in progress on the broker. Each holds one object in memory.";
+    "Maximum number of uploads in progress on the broker. Each holds one object in memory. The \
+     default is raised to as many objects as fit into 1/16 of the memory limit, up to 64.";
     "weir.remote.upload.interval.ms" = "3600000", Long("MS", 1, 1 << 40),
     "Time after which the leader uploads records that do not fill an object. A restore from the \
      bucket loses the records of up to this time.";
@@ -462,7 +463,8 @@ settings! {
      restored.";
     "weir.remote.replication.interval.ms" = "250", Long("MS", 1, 1000),
     "Interval at which a leader uploads the records of topics with weir.remote.replication.enable \
-     for its followers. It is at most an eighth of replica.lag.time.max.ms.";
+     for its followers. It is at most an eighth of replica.lag.time.max.ms. A leader uploads \
+     sooner while it has much to send.";
     "weir.remote.replication.min.bytes" = "300000", Long("BYTES", 0, 1 << 30),
     "Bytes for all followers in one such interval from which a leader uses the store. Less travels \
      directly, because the requests would cost more than the traffic.";
@@ -499,10 +501,10 @@ settings! {
      leader. Lagging partitions use as many further connections. A shadow uses one.";
     "replica.fetch.max.bytes" = "1048576", Int("BYTES", 0, INT_MAX),
     "The number of bytes that a follower fetches per partition; a larger first batch is still \
-     returned.";
+     returned. The default does not limit replication through the bucket.";
     "replica.fetch.response.max.bytes" = "10485760", Int("BYTES", 0, INT_MAX),
     "The number of bytes that a follower fetches per request; a larger first batch is still \
-     returned.";
+     returned. The default does not limit replication through the bucket.";
     "replica.fetch.min.bytes" = "1", Int("BYTES", 0, INT_MAX),
     "The number of bytes for which a follower's fetch waits.";
     "replica.fetch.wait.max.ms" = "500", Int("MS", 1, 2500),
@@ -689,14 +691,17 @@ settings! {
     "queued.max.request.bytes" = "134217728", Long("BYTES", 1 << 20, 1 << 40),
     "Memory for requests in progress, across all shards. The same amount again is available for \
      receiving requests over 1 MiB, and for waiting fetches. When it is exhausted, new requests \
-     wait, and fetches return within 500 ms. The default is reduced to 1/16 of the memory limit.";
+     wait, and fetches return within 500 ms. The default is reduced to 1/16 of the memory limit. \
+     With an object store and a rack, it is also raised to that, up to 2 GiB.";
     "weir.queued.max.answer.bytes" = "134217728", Long("BYTES", 1 << 20, 1 << 40),
     "Memory for unsent fetch responses, across all shards. Fetches return less data as it fills, \
      but followers can always use a quarter of this amount. Other responses have the same amount \
      again, beyond which large ones wait. Connections that do not read are closed when other \
-     clients lack either. The default is reduced to 1/16 of the memory limit.";
+     clients lack either. A follower has the same amount again for downloads from the bucket. The \
+     default follows the memory limit like that of queued.max.request.bytes.";
     "fetch.max.bytes" = "57671680", Int("BYTES", 1024, INT_MAX),
-    "The maximum size of a fetch response; a larger first batch is still returned.";
+    "The maximum size of a fetch response; a larger first batch is still returned. The default \
+     does not limit replication through the bucket.";
     "weir.fetch.check.crcs" = "true", Flag,
     "Whether the broker verifies the batches that it sends to consumers from the page cache \
      without a copy. With false, a consumer can get corrupt records, as in Kafka. Batches for \

@@ -43,8 +43,12 @@ pub const FETCH_LINGER_PER_PARTITION: Duration = Duration::from_micros(2);
 /// The longest default fetch linger.
 pub const FETCH_LINGER_MAX: Duration = Duration::from_millis(2);
 /// Replication through the bucket uploads an interval with more bytes as several objects at once,
-/// because one connection to a store is too slow for it.
-pub const TRANSIT_OBJECT_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// because one request to a store is too slow for it. At the 20 MB/s that AWS estimates for a
+/// request, an object takes about a quarter of `TRANSIT_UPLOAD_MAX`.
+pub const TRANSIT_OBJECT_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A follower downloads a larger part of an object as several ranges at once. They are smaller than
+/// the objects, because a GET costs less than a tenth of a PUT.
+pub const TRANSIT_RANGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The time limit of one upload of replication through the bucket. Brokers replicate directly while
 /// an upload and its download together take longer.
 pub const TRANSIT_UPLOAD_MAX: Duration = Duration::from_millis(800);

@@ -681,7 +681,7 @@ fn bucket_replication_is_recommended_only_where_it_pays_and_the_objective_allows
     let figure = |name: &str| plan.number(&format!("/bucket_replication/{name}"));
     assert_eq!(
         (plan.number("/brokers"), figure("puts_per_s").floor(), figure("gets_per_s")),
-        (3.0, 6.0, 12.0)
+        (3.0, 12.0, 24.0)
     );
     let saving = figure("direct_replication_per_month") - figure("requests_per_month");
     let direct = Plan::of_json(&plan.json, "--bucket-replication=false");

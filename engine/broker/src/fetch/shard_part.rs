@@ -34,6 +34,8 @@ pub(crate) struct ShardPart {
     /// Set if the response must not wait for `min_bytes`, for example because a follower needs a
     /// new high watermark.
     pub(crate) respond_now: bool,
+    /// Set if a limit has kept readable records out of the response.
+    pub(crate) has_more: bool,
     /// The shard that read these results. `is_refreshed` says that it read them again on its own
     /// for a waiting fetch, after which it sends no further update by itself.
     pub(crate) from: usize,
@@ -81,6 +83,11 @@ impl ShardPart {
         self.failed || self.respond_now || self.others.iter().any(|other| other.is_urgent())
     }
 
+    /// Whether a limit has kept readable records of any shard out of the response.
+    pub(crate) fn is_truncated(&self) -> bool {
+        self.has_more || self.others.iter().any(|other| other.has_more)
+    }
+
     /// Whether these results suffice to send the fetch response, regardless of what other shards
     /// return.
     pub(crate) fn is_enough(&self, min_bytes: i32) -> bool {
@@ -123,7 +130,7 @@ impl ShardPart {
         self.aborted.clear();
         self.pieces.clear();
         self.files.clear();
-        (self.bytes, self.failed, self.respond_now) = (0, false, false);
+        (self.bytes, self.failed, self.respond_now, self.has_more) = (0, false, false, false);
         (self.demand, self.shared_bytes, self.lacking_bytes) = (0, 0, 0);
         self.held.iter().for_each(|held| held.set(0));
     }
@@ -247,6 +254,7 @@ impl ShardPart {
         if excess == 0 {
             return;
         }
+        self.has_more = true;
         let mut all: Vec<&mut Entry> = self.entries.iter_mut().collect();
         all.extend(self.others.iter_mut().flat_map(|other| &mut other.entries));
         all.retain(|entry| entry.result.records_bytes > 0);

@@ -4,6 +4,8 @@
 //! Connections therefore never use the logs' share.
 
 use crate::network::slots::{Slot, Slots};
+use config::Config;
+use model::io_sizes::TRANSIT_RANGE_BYTES_MAX;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -40,8 +42,16 @@ pub(crate) fn of_controller(limit: u64) -> usize {
 }
 
 /// The connections to the object store, which take at most a quarter of `limit`.
-pub(crate) fn of_store(limit: u64, shards: usize) -> u64 {
-    (STORE_CONNECTIONS_OF_SHARD * shards as u64).min(limit / 4)
+pub(crate) fn of_store(limit: u64, shards: usize, config: &Config) -> u64 {
+    let of_broker = config.remote.uploads_max + 2 * of_transit(limit, config);
+    (STORE_CONNECTIONS_OF_SHARD * shards as u64 + of_broker as u64).min(limit / 4)
+}
+
+/// The connections for the uploads of replication through the bucket, and again for its downloads.
+/// They suffice to transfer all responses that fit into memory at once.
+pub(crate) fn of_transit(limit: u64, config: &Config) -> usize {
+    let wanted = (config.queued_response_bytes_max / TRANSIT_RANGE_BYTES_MAX) as u64;
+    if config.may_replicate_through_bucket() { wanted.min(limit / 16) as usize } else { 0 }
 }
 
 /// The descriptors that neither logs nor connections may use.

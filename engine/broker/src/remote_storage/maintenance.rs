@@ -22,8 +22,8 @@ use std::rc::{Rc, Weak};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// The number of partitions of a shard that are maintained at the same time.
-const CONCURRENCY: usize = 16;
+/// The number of partitions of a shard that are maintained at the same time, beyond those that upload.
+const CONCURRENCY: usize = 12;
 /// The backoff after failures grows to this many task intervals.
 const BACKOFF_INTERVALS_MAX: u32 = 6;
 /// After a start, a leader's round waits at most this long for the broker to read the checkpoint.
@@ -62,8 +62,8 @@ fn apply_rates(shard: &Shard, image: &MetadataImage) {
 }
 
 async fn schedule(shard: Rc<Shard>) {
-    let (slots, mut next_round, mut watch) =
-        (Budget::new(CONCURRENCY), Nanos(0), PartitionWatch::default());
+    let slots = Budget::new(CONCURRENCY + shard.node.config.remote.uploads_max);
+    let (mut next_round, mut watch) = (Nanos(0), PartitionWatch::default());
     while !shard.is_stopping() {
         let (image, now) = (shard.image(), clock::now());
         let changed = watch.advance(&shard, &image);

@@ -129,7 +129,8 @@ async fn serve_until(
         resources.open_files = resources.open_files.saturating_sub(here.connections_max as u64);
     }
     if config.remote.store.is_some() {
-        resources.open_files -= open_files::of_store(resources.open_files, resources.shards);
+        resources.open_files -=
+            open_files::of_store(resources.open_files, resources.shards, &config);
     }
     let (seats, guest) = mesh_with_guest(resources.shards);
     let monitor = Monitor::start(&config, resources.shards, guest, &mut resources.threads).await?;
@@ -612,7 +613,8 @@ async fn remove_stale_journals(shard: &Rc<Shard>, number: usize, recovery: &Reco
 async fn start(mut config: Config, resources: &mut HostResources) -> Result<Started, String> {
     let shards = resources.shards;
     let Bound { addresses, listeners, controller } = bind_all(&config, shards).await?;
-    let remote = RemoteNode::start(&config).await?;
+    let remote =
+        RemoteNode::start(&config, open_files::of_transit(resources.open_files, &config)).await?;
     // The directories are opened after binding, so that a start that cannot listen leaves them
     // untouched.
     let (mut found, owner, own_cluster_id) = open_directories(&config).await?;
@@ -663,6 +665,7 @@ async fn start(mut config: Config, resources: &mut HostResources) -> Result<Star
         request_budgets: RequestBudgets::of_broker(config.queued_request_bytes_max, shards),
         response_budget: ResponseBudget::new(config.queued_response_bytes_max),
         fetch_memory: FetchMemory::new(config.queued_response_bytes_max),
+        download_memory: FetchMemory::new(config.queued_response_bytes_max),
         fetch_session_slots: Slots::new(config.fetch_sessions_max),
         share_session_slots: Slots::new(config.share_sessions_max),
         memory_dir,

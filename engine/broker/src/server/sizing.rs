@@ -1,6 +1,7 @@
 //! Derives shards, pinning, memory budgets and journal sizes from the limits of the host.
 //!
-//! A setting that the operator gave is kept. A default is reduced where it would not fit.
+//! A setting that the operator gave is kept. A default is reduced where it would not fit, and the
+//! defaults that limit the traffic to an object store are raised where there is room.
 
 use config::{Config, PinThreads};
 use model::io_sizes::{JOURNAL_BYTES_MAX, TAIL_CACHE_BYTES_MAX, UPLOAD_BUFFER_MEMORY_DIVISOR};
@@ -27,6 +28,11 @@ const JOURNAL_UNIT_BYTES: u64 = 3 * 4096;
 /// The smallest useful journal size per shard. A smaller journal would change files so often that
 /// it is better for each partition to fsync its own log.
 const JOURNAL_BYTES_USEFUL: u64 = 768 * 1024;
+/// The most by default for the requests and for the responses of a broker that may replicate through
+/// the bucket. They hold about two seconds of the records that one shard can upload.
+const TRANSIT_BUDGET_BYTES_MAX: usize = 2048 * MIB;
+/// The most uploads of tiered storage by default. At 20 MB/s each, they fill a link of 10 Gbit/s.
+const UPLOADS_MAX: usize = 64;
 
 /// The limits of the machine or container.
 #[derive(Clone, Debug)]
@@ -52,7 +58,7 @@ pub(crate) struct Fitted {
     pub(crate) warnings: Vec<String>,
 }
 
-/// Fits `config` to `host`, and records each reduced setting in `config.derived`.
+/// Fits `config` to `host`, and records each changed setting in `config.derived`.
 ///
 /// # Errors
 /// The memory limit is too low for this number of shards.
@@ -75,6 +81,7 @@ pub(crate) fn fit(config: &mut Config, host: &Host) -> Result<Fitted, String> {
         ));
     }
     let mut warnings = fit_memory(config, host.memory_bytes, spare, shards);
+    raise_for_store(config, spare);
     warnings.extend(fit_journals(config, host, spare, shards));
     // Two brokers that each pin fewer threads than there are CPUs would pile up on the first ones.
     let has_its_cpus = (usable_cpus..=host.cpus).contains(&shards)
@@ -108,10 +115,41 @@ pub(crate) fn worst_case_bytes(config: &Config, shards: usize) -> usize {
         + config.request_bytes_max as usize
 }
 
-/// The memory of tiered storage: its cache, and the objects that are being uploaded.
-fn remote_bytes(Config { remote, .. }: &Config) -> usize {
+/// The memory of tiered storage: its cache, and the objects that are being uploaded. A follower adds
+/// the responses that it downloads.
+fn remote_bytes(config @ Config { remote, .. }: &Config) -> usize {
     let bytes = remote.cache_bytes + remote.uploads_max * remote.object_bytes;
-    if remote.store.is_some() { bytes } else { 0 }
+    match config.may_replicate_through_bucket() {
+        true => bytes + config.queued_response_bytes_max,
+        false if remote.store.is_some() => bytes,
+        false => 0,
+    }
+}
+
+/// Raises the defaults that limit the traffic to the store to their shares of the `spare` memory. A
+/// request to a store is slow, so that traffic is proportional to the bytes in progress. Only a load
+/// that needs the memory takes it.
+fn raise_for_store(config: &mut Config, spare: usize) {
+    let share = spare / 16 / MIB * MIB;
+    let raise = |config: &mut Config, name: &'static str, value: usize, most: usize| {
+        if value >= most || config.set.contains_key(name) {
+            return value;
+        }
+        config.derived.insert(name, most.to_string());
+        most
+    };
+    if config.remote.store.is_some() {
+        let most = (share / config.remote.object_bytes).min(UPLOADS_MAX);
+        config.remote.uploads_max =
+            raise(config, "weir.remote.uploads.max", config.remote.uploads_max, most);
+    }
+    if config.may_replicate_through_bucket() {
+        let most = share.min(TRANSIT_BUDGET_BYTES_MAX);
+        config.queued_request_bytes_max =
+            raise(config, "queued.max.request.bytes", config.queued_request_bytes_max, most);
+        config.queued_response_bytes_max =
+            raise(config, "weir.queued.max.answer.bytes", config.queued_response_bytes_max, most);
+    }
 }
 
 /// Divides the `spare` memory among the caches and budgets, and returns warnings about explicit
@@ -267,7 +305,14 @@ mod tests {
             assert!(remote_bytes(&config) <= mib * MIB / 7, "{mib} MiB: {:?}", config.remote);
             assert!(worst_case_bytes(&config, shards) <= mib * MIB, "{mib} MiB");
         }
-        assert!(fitted(&[store], &host(16, 64 * GIB)).unwrap().0.derived.is_empty());
+        for (gib, uploads) in [(4, 4), (16, 15), (256, UPLOADS_MAX)] {
+            assert_eq!(
+                fitted(&[store], &host(4, gib * GIB)).unwrap().0.remote.uploads_max,
+                uploads
+            );
+        }
+        let two = [store, ("weir.remote.uploads.max", "2")];
+        assert!(fitted(&two, &host(16, 64 * GIB)).unwrap().0.derived.is_empty());
         let explicit = [store, ("weir.remote.object.bytes", "33554432")];
         assert_eq!(fitted(&explicit, &host(2, 256 * MIB)).unwrap().0.remote.object_bytes, 32 * MIB);
         let without = fitted(&[], &host(2, 64 * MIB)).unwrap().0;
@@ -283,6 +328,27 @@ mod tests {
         let defaults = [128 * MIB, 24 * GIB, 256 * GIB].map(|limit| mib(&[store], limit));
         assert_eq!(defaults, [0, 8 * 1024, 16 * 1024]);
         assert_eq!(mib(&[store, ("weir.remote.upload.buffer.bytes", "8388608")], 128 * MIB), 8);
+    }
+
+    #[test]
+    fn budgets_of_a_broker_that_may_replicate_through_the_bucket_follow_the_memory_limit() {
+        let mut set = vec![
+            ("weir.remote.storage.url", "file:///bucket"),
+            ("process.roles", "broker"),
+            ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
+            ("broker.rack", "a"),
+        ];
+        let budgets = |set: &[(&str, &str)], mib: usize| {
+            let (config, Fitted { shards, .. }) = fitted(set, &host(4, mib * MIB)).unwrap();
+            assert!(worst_case_bytes(&config, shards) <= mib * MIB, "{mib} MiB");
+            [config.queued_request_bytes_max / MIB, config.queued_response_bytes_max / MIB]
+        };
+        for (mib, budget) in [(128, 7), (1024, 62), (16_384, 1022), (262_144, 2048)] {
+            assert_eq!(budgets(&set, mib), [budget; 2]);
+        }
+        assert_eq!(budgets(&set[..3], 16_384), [128; 2], "without a rack");
+        set.push(("queued.max.request.bytes", "134217728"));
+        assert_eq!(budgets(&set, 16_384), [128, 1022]);
     }
 
     #[test]

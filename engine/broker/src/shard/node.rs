@@ -106,6 +106,8 @@ pub(crate) struct Node {
     pub(crate) request_budgets: RequestBudgets<Arc<SharedBudget>>,
     pub(crate) response_budget: Arc<ResponseBudget>,
     pub(crate) fetch_memory: Arc<FetchMemory>,
+    /// The memory by which this follower's fetches through the bucket may exceed direct ones.
+    pub(crate) download_memory: Arc<FetchMemory>,
     pub(crate) fetch_session_slots: Arc<Slots>,
     pub(crate) share_session_slots: Arc<Slots>,
     pub(crate) open_files: OpenFiles,

@@ -45,6 +45,8 @@ const OWNER_LIFETIME: Duration = Duration::from_secs(60);
 /// After a failure to open the cluster's directory in the bucket, callers get the same error for
 /// this time.
 const RETRY: Duration = Duration::from_millis(500);
+/// The connections that a shard keeps beside those for data objects, for its other uploads.
+const SNAPSHOT_UPLOADS: usize = 4;
 
 /// The state of tiered storage that all shards of a broker share.
 pub(crate) struct RemoteNode {
@@ -76,6 +78,8 @@ pub(crate) struct RemoteNode {
     pub(crate) fetch_throttle: Throttle,
     /// The number of objects that are in memory for their upload.
     pub(crate) uploads: AtomicUsize,
+    /// `weir.remote.uploads.max`.
+    uploads_max: usize,
     pub(crate) corrupt_objects: AtomicU64,
     pub(crate) bootstraps: AtomicU64,
     pub(crate) transit: TransitNode,
@@ -124,7 +128,10 @@ impl RemoteNode {
     ///
     /// # Errors
     /// The store has no atomic conditional writes.
-    pub(crate) async fn start(config: &Config) -> Result<Arc<Self>, String> {
+    pub(crate) async fn start(
+        config: &Config,
+        transit_connections: usize,
+    ) -> Result<Arc<Self>, String> {
         let (mut store, mut source) = (config.remote.store.clone().map(Store::new), None);
         let mut rehearsals = config.data_dirs.iter().map(|dir| dir.join(REHEARSAL));
         if let Some(path) =
@@ -152,9 +159,10 @@ impl RemoteNode {
             copy_throttle: Throttle::default(),
             fetch_throttle: Throttle::default(),
             uploads: AtomicUsize::new(0),
+            uploads_max: config.remote.uploads_max,
             corrupt_objects: AtomicU64::new(0),
             bootstraps: AtomicU64::new(0),
-            transit: TransitNode::default(),
+            transit: TransitNode { connections: transit_connections, ..TransitNode::default() },
             is_probed: AtomicBool::new(false),
             token: OnceLock::new(),
         };
@@ -335,7 +343,24 @@ impl Remote {
     /// This shard's client of the store.
     pub(crate) fn bucket(&self) -> Result<&Rc<Bucket>, Failure> {
         let store = self.node.store.as_ref().ok_or(Failure::NoStore)?;
-        Ok(self.bucket.get_or_init(|| Bucket::new(Arc::clone(store))))
+        Ok(self.bucket.get_or_init(|| {
+            let bucket = Bucket::new(Arc::clone(store));
+            bucket.allow_uploads(self.node.uploads_max + SNAPSHOT_UPLOADS);
+            bucket
+        }))
+    }
+
+    /// This shard's client for replication through the bucket. It has its own connections, because
+    /// its requests have a time limit and must not queue behind those of tiered storage.
+    pub(crate) fn transit_bucket(&self) -> Result<Rc<Bucket>, Failure> {
+        if let Some(bucket) = self.transit.bucket.borrow().upgrade() {
+            return Ok(bucket);
+        }
+        let bucket = Bucket::new(Arc::clone(self.node.store.as_ref().ok_or(Failure::NoStore)?));
+        bucket.allow_reads(self.node.transit.connections);
+        bucket.allow_uploads(self.node.transit.connections);
+        self.transit.bucket.replace(Rc::downgrade(&bucket));
+        Ok(bucket)
     }
 
     /// Makes the next write to the bucket first check again that this cluster owns the directory,

@@ -1,12 +1,13 @@
 //! The state of replication through the bucket that belongs to a broker and to each shard. An
 //! object *in transit* holds fetch responses on their way to followers.
 
+use object_store::Bucket;
 use remote_storage::objects::Archive;
 use runtime::buffer::SharedBytes;
 use runtime::clock::Nanos;
 use runtime::notify::Notify;
 use std::cell::{Cell, OnceCell, RefCell};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 use wire::fetch_reference::Extent;
@@ -23,6 +24,10 @@ pub(crate) struct TransitNode {
     pub(crate) is_open: AtomicBool,
     /// When the next upload reads its records, or when the last one did, on the monotonic clock.
     pub(crate) upload_at: AtomicU64,
+    /// Until this time on the monotonic clock, uploads do not wait for the interval.
+    pub(crate) hurried_until: AtomicU64,
+    /// The most uploads, and the most downloads, that a shard runs at once.
+    pub(crate) connections: usize,
     /// The bytes of the responses that followers have offered to download since the last look.
     pub(crate) offered_bytes: AtomicU64,
     /// The records that this follower has got from other racks for topics with the setting.
@@ -33,14 +38,23 @@ pub(crate) struct TransitNode {
 /// What belongs to one shard. Only shard 0 uploads.
 #[derive(Default)]
 pub(crate) struct Transit {
-    /// The cluster's directory in the bucket, while uploads to it succeed.
-    pub(crate) archive: RefCell<Option<Rc<Archive>>>,
+    /// The connections for objects in transit, which close when their last user ends.
+    pub(super) bucket: RefCell<Weak<Bucket>>,
+    /// Set while there is enough traffic and uploads succeed.
+    pub(crate) destination: RefCell<Option<Destination>>,
     /// The upload that still accepts responses.
     pub(crate) gathering: RefCell<Option<Rc<Upload>>>,
     /// The number of objects that this process has named.
     pub(crate) objects: Cell<u64>,
     pub(crate) uploads: Failures,
     pub(crate) downloads: Failures,
+}
+
+/// The cluster's directory in the bucket, and the connections over which responses are uploaded to it.
+#[derive(Clone)]
+pub(crate) struct Destination {
+    pub(crate) archive: Rc<Archive>,
+    pub(crate) bucket: Rc<Bucket>,
 }
 
 /// The responses of one interval.

@@ -33,6 +33,8 @@ pub struct FetchBounds {
     pub is_first: bool,
     /// Whether no producer waits for the read, so that it yields the disk to them.
     pub is_background: bool,
+    /// Whether a read that has found records continues in the next segment.
+    pub spans_segments: bool,
     /// From this time on, the read ends as soon as it has records.
     pub until: Nanos,
 }
@@ -73,7 +75,7 @@ impl Log {
     }
 
     /// Reads batches for a fetch through the page cache. As in Kafka, it stops at the end of a
-    /// segment in which it has found records.
+    /// segment in which it has found records, unless it `spans_segments`.
     ///
     /// # Errors
     /// An I/O error or a corrupt batch before the first record.
@@ -93,7 +95,8 @@ impl Log {
             let index = self.state.borrow().segment_of(found.end);
             let is_next = *segment.get_or_insert(index) != index;
             let is_awaited = self.state.borrow().removing > 0 || clock::now() >= left.until;
-            if has_records && (is_next || is_awaited || left.bytes_max <= least) {
+            let is_segment_over = is_next && !left.spans_segments;
+            if has_records && (is_segment_over || is_awaited || left.bytes_max <= least) {
                 break;
             }
             if is_next {
@@ -150,6 +153,11 @@ impl Log {
         let mut unplanned = room
             .and_then(|room| self.read_tail(offset, room, left.below, out))
             .map(|read| ReadOnce { bytes: read.bytes, has_records: true, next: read.end });
+        // A read of the tail that leaves room has ended with a whole batch.
+        let may_continue = |read: &mut ReadOnce| left.spans_segments && Some(read.bytes) < room;
+        if let Some(read) = unplanned.take_if(may_continue) {
+            return Ok(Step::Copied(read));
+        }
         if unplanned.is_none() {
             if let Some(step) = self.read_planned(index, offset, left, delivery, out).await? {
                 return Ok(step);

@@ -124,6 +124,7 @@ fn bounds(below: Offset) -> FetchBounds {
         memory_bytes_max,
         is_first: true,
         is_background: false,
+        spans_segments: false,
         until: runtime::clock::Nanos(u64::MAX),
     }
 }

@@ -691,6 +691,7 @@ async fn read_all(log: &Log, start: Offset, end: Offset) -> Result<Vec<Batch>, S
                 memory_bytes_max: Some(100_000),
                 is_first: true,
                 is_background: false,
+                spans_segments: false,
                 until: runtime::clock::Nanos(u64::MAX),
             };
             let read = log.read_for_fetch(offset, bounds, Delivery::ZeroCopy, &mut out).await?;

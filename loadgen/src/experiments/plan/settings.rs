@@ -8,8 +8,6 @@ use model::limits::SLAB_BYTES;
 
 /// The place of the settings of Kafka's Java producer.
 pub(super) const JAVA_PRODUCERS: &str = "producers";
-/// The least limit of a follower's fetch through the bucket for one partition.
-const TRANSIT_FETCH_BYTES: f64 = 16_777_216.0;
 
 pub(super) fn min_insync_replicas(run: &Args, replicas: f64) -> f64 {
     let given = |setting: &String| setting.strip_prefix("min.insync.replicas=")?.parse().ok();
@@ -62,10 +60,6 @@ impl Design<'_> {
         let (cache, is_bucket) = (bytes * self.shares.replica, layout.bucket_replication);
         let cache_min =
             for_logs.min(TAIL_CACHE_BYTES_MAX as f64).max(DEFAULTS.tail_cache_bytes as f64);
-        // A follower gets one response per upload, and needs twice that size to catch up.
-        let fetched = 2.0 * bytes * self.shares.leader * interval_s.max(store.store_latency)
-            / (layout.brokers / self.question.workload.zones);
-        let has_large_fetches = is_bucket && fetched > TRANSIT_FETCH_BYTES;
         lines([
             (layout.tiering || is_bucket, "weir.remote.storage.url=s3://BUCKET/PREFIX"),
             (
@@ -79,11 +73,6 @@ impl Design<'_> {
             (is_bucket, &format!("weir.remote.replication.interval.ms={:.0}", interval_s * 1e3)),
             // The bill pays for an upload in every interval, so small topics must use it too.
             (is_bucket, "weir.remote.replication.min.bytes=0"),
-            (has_large_fetches, &format!("replica.fetch.max.bytes={:.0}", fetched.min(1e9))),
-            (
-                has_large_fetches,
-                &format!("replica.fetch.response.max.bytes={:.0}", fetched.min(1e9)),
-            ),
             (cache > cache_min, &format!("weir.tail.cache.bytes={cache:.0}")),
         ])
     }

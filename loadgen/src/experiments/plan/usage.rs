@@ -4,7 +4,7 @@
 use super::conditions::{Conditions, Software};
 use super::disk_writes::Shares;
 use super::traffic::{Fetches, Load, Traffic};
-use model::io_sizes::{TRANSIT_OBJECT_BYTES_MAX, TRANSIT_UPLOAD_MAX};
+use model::io_sizes::{TRANSIT_OBJECT_BYTES_MAX, TRANSIT_RANGE_BYTES_MAX, TRANSIT_UPLOAD_MAX};
 use serde::{Deserialize, Serialize};
 
 /// The protocol bytes of a request and its response, and those for each partition in them.
@@ -244,10 +244,11 @@ impl Load {
         let listing_s = 6.0 * (2.0 * TRANSIT_UPLOAD_MAX.as_secs_f64() + interval_s);
         // A part that spans two objects takes two downloads. Followers of the same partitions have
         // equal parts, which an object of the same size does not split.
-        let downloads = match fetchers <= self.bucket_followers {
+        let extents = match fetchers <= self.bucket_followers {
             true => fetchers * (objects / fetchers).ceil(),
             false => fetchers + objects - 1.0,
         };
+        let downloads = extents * (bytes / extents / TRANSIT_RANGE_BYTES_MAX as f64).ceil();
         StoreRequests {
             puts: uploads * objects + self.brokers / listing_s,
             gets: uploads * downloads,

@@ -8,7 +8,9 @@
 //! watermark advances, only the owning shard reads its partitions again.
 
 use crate::api::authorizer::Authorizer;
-use crate::api::data::fetch_reads::{ReadParams, defer, read_cached, read_with_disk};
+use crate::api::data::fetch_reads::{
+    ReadParams, defer, is_through_bucket, read_cached, read_with_disk,
+};
 use crate::api::data::list_offsets::READ_COMMITTED;
 use crate::fetch::allowance::Allowance;
 use crate::fetch::fetch_sessions::{FULL_SCAN_INTERVAL, SessionRole};
@@ -196,7 +198,7 @@ async fn serve(
     outcome
 }
 
-/// Counts a response for the replication throttle and the fetch linger.
+/// Counts a response for the replication throttle, the next upload to the bucket and the fetch linger.
 fn note_response(
     shard: &Shard,
     request: &Request,
@@ -205,6 +207,9 @@ fn note_response(
     part: &ShardPart,
 ) {
     leader_throttle::count(shard, fetch, part);
+    if is_through_bucket(fetch) && part.is_truncated() {
+        bucket::uploads::hurry(shard);
+    }
     if let Some(peer) = request.peer.filter(|_| may_linger(fetch)) {
         let tail = || part.tail(fetch.isolation_level == READ_COMMITTED);
         let read = (has_lingered, fetch.partition_count);
@@ -239,8 +244,12 @@ fn response_bytes_max(
     fetch: &FetchRequest<'_>,
     quotas: Option<&ClientQuotas>,
 ) -> usize {
-    let bytes =
-        fetch.max_bytes.min(shard.node.config.fetch.response_bytes_max).min(RECORDS_BYTES_MAX);
+    let settings = &shard.node.config.fetch;
+    let configured = match is_through_bucket(fetch) {
+        true => settings.explicit.response_bytes_max.unwrap_or(i32::MAX),
+        false => settings.response_bytes_max,
+    };
+    let bytes = fetch.max_bytes.min(configured).min(RECORDS_BYTES_MAX);
     usize::try_from(bytes)
         .unwrap_or(0)
         .min(quotas.map_or(usize::MAX, ClientQuotas::fetch_bytes_max))

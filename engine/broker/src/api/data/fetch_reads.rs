@@ -229,6 +229,8 @@ fn start_read<'a>(
         is_first: part.bytes == 0,
         is_background: fetch.replica_id < 0
             || offset.0 < result.high_watermark && fetch.through_bucket == ThroughBucket::No,
+        // Each further response would take another round trip through the store.
+        spans_segments: is_through_bucket(fetch),
         until: Nanos(u64::MAX),
     };
     let (index, found) = (index as u32, FetchRead { files: Vec::new(), end: offset });
@@ -251,6 +253,11 @@ fn start_read<'a>(
 /// Whether a fetch is from a client. Followers and repairs need the batches as they are stored.
 fn is_client(fetch: &FetchRequest<'_>) -> bool {
     fetch.replica_id < 0 && fetch.replica_id != ANY_REPLICA
+}
+
+/// Whether a follower's response may travel through the bucket.
+pub(super) fn is_through_bucket(fetch: &FetchRequest<'_>) -> bool {
+    fetch.replica_id >= 0 && fetch.through_bucket != ThroughBucket::No
 }
 
 /// The read of one partition.
@@ -285,7 +292,15 @@ impl PartitionRead {
         };
         let is_limited = memory_bytes_max != Some(bytes_max) && may_copy();
         let max = if is_limited { memory_bytes_max } else { Some(bytes_max) };
+        let first_piece = part.pieces.len();
         match max.and_then(|max| log.read_tail(self.offset, max, below, &mut part.pieces)) {
+            // The cached read has ended with its segment.
+            Some(cached)
+                if self.bounds.spans_segments && cached.end < below && Some(cached.bytes) < max =>
+            {
+                part.pieces.truncate(first_piece);
+                Started::NeedsDisk(self)
+            }
             Some(cached) => {
                 (self.found.end, self.cached_max) = (cached.end, max);
                 Started::Cached(self, cached.bytes)
@@ -416,7 +431,8 @@ impl PartitionRead {
             part.lacking_bytes += bytes_max.saturating_sub(part.bytes - before);
         }
         // An empty response still waits, for example for a download, or its client would spin.
-        part.respond_now |= self.found.end < self.bounds.below && part.bytes > 0;
+        part.has_more |= self.found.end < self.bounds.below && part.bytes > 0;
+        part.respond_now |= part.has_more;
         wait_unless_enough(&self.hosted, part, fetch, params);
         has_records
     }

@@ -11,12 +11,12 @@ use std::rc::Rc;
 
 /// All topics with the setting share one download, so their records earn credit together: the time in
 /// which the least worthwhile rate sends as many bytes. Time uses the credit up. These are the
-/// intervals of credit with which partitions enter and leave the bucket fetcher, and the most that is
+/// periods of credit with which partitions enter and leave the bucket fetcher, and the most that is
 /// kept.
 const CREDIT_TO_ENTER: u32 = 16;
 const CREDIT_TO_STAY: u32 = 4;
 const CREDIT_MAX: u32 = 80;
-/// The intervals for which no bucket fetcher starts after one has failed.
+/// The periods for which no bucket fetcher starts after one has failed.
 const CLOSED_FOR: u32 = 20;
 
 #[derive(Default)]
@@ -42,12 +42,12 @@ impl BucketLane {
 
     /// Counts fetched records, and returns whether their partition should use the bucket.
     pub(crate) fn on_records(&self, bytes: usize, now: Nanos, limits: Limits) -> bool {
-        let (until, most) = (self.shared.credit_until.get(), CREDIT_MAX * limits.interval);
-        let earned =
-            (bytes as f64 / limits.download_bytes_min().max(1) as f64).min(CREDIT_MAX.into());
-        let until = (now.max(until) + limits.interval.mul_f64(earned)).min(now + most);
+        let (until, most) = (self.shared.credit_until.get(), CREDIT_MAX * limits.period());
+        let intervals = bytes as f64 / limits.download_bytes_min().max(1) as f64;
+        let earned = limits.interval.mul_f64(intervals).min(most);
+        let until = (now.max(until) + earned).min(now + most);
         self.shared.credit_until.set(until);
-        until >= now + CREDIT_TO_ENTER * limits.interval && now >= self.shared.closed_until.get()
+        until >= now + CREDIT_TO_ENTER * limits.period() && now >= self.shared.closed_until.get()
     }
 
     /// Gives a partition to the other fetcher. Returns the bucket fetcher's view if it must be
@@ -68,15 +68,15 @@ impl BucketLane {
         if !self.is_bucket() || now < self.shared.next_review.get() {
             return Vec::new();
         }
-        self.shared.next_review.set(now + CREDIT_TO_STAY / 2 * limits.interval);
-        let is_busy = self.shared.credit_until.get() > now + CREDIT_TO_STAY * limits.interval;
+        self.shared.next_review.set(now + CREDIT_TO_STAY / 2 * limits.period());
+        let is_busy = self.shared.credit_until.get() > now + CREDIT_TO_STAY * limits.period();
         self.division.leaving(|id| is_busy && may_stay(id))
     }
 
     /// Gives all partitions to the direct fetcher, because one of the two has ended.
     pub(crate) fn on_end(&self, now: Nanos, limits: Limits) {
         if self.division.on_end() {
-            self.shared.closed_until.set(now + CLOSED_FOR * limits.interval);
+            self.shared.closed_until.set(now + CLOSED_FOR * limits.period());
         }
     }
 }
@@ -89,18 +89,19 @@ mod tests {
 
     #[test]
     fn only_enough_traffic_uses_the_bucket_and_each_partition_has_one_owner() {
-        let time = Duration::from_nanos(10);
-        let limits = Limits { interval: time, upload: time, round_trip: time, bytes_min: 4_000 };
+        let (interval, round_trip) = (Duration::from_millis(10), Duration::from_millis(40));
+        let limits = Limits { interval, upload: round_trip, round_trip, bytes_min: 4_000 };
+        let at_ms = |ms| Nanos(0) + Duration::from_millis(ms);
         let (direct, topic_id) = (BucketLane::default(), TopicId([1; 16]));
         let id = TopicPartition { topic_id, partition: PartitionIndex(0) };
-        let is_busy = |at, bytes| direct.on_records(bytes, Nanos(at), limits);
+        let is_busy = |at, bytes| direct.on_records(bytes, at_ms(at), limits);
         assert!((0..50).all(|turn| !is_busy(turn * 160, 1_500)), "just below the least rate");
         assert_eq!([is_busy(8_000, 1_500), is_busy(8_001, 200)], [false, true]);
         let bucket = direct.hand_over(id).unwrap();
         let (first, second) = (&direct.division, &bucket.division);
         assert!(first.excludes(id) && !second.excludes(id) && second.take_arrivals() == [id]);
-        assert_eq!(bucket.review(Nanos(8_100), limits, |_| true), []);
-        assert_eq!(bucket.review(Nanos(8_130), limits, |_| true), [id]);
+        assert_eq!(bucket.review(at_ms(8_100), limits, |_| true), []);
+        assert_eq!(bucket.review(at_ms(8_130), limits, |_| true), [id]);
         assert!(bucket.hand_over(id).is_none() && second.is_finished());
         assert!(!first.excludes(id) && first.take_arrivals() == [id]);
     }

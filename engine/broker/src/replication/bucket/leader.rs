@@ -4,7 +4,7 @@
 //! is returned at once. Only its records wait, for the next upload. All followers
 //! are then read at the same moment, so that their responses share one object.
 
-use super::limits::{FRAME_BYTES_MAX, Limits};
+use super::limits::Limits;
 use super::uploads;
 use crate::fetch::replica_sessions::is_full_scan;
 use crate::network::fetch_memory::Fetcher;
@@ -22,11 +22,14 @@ use wire::{ApiKey, header};
 ///
 /// The first fetch after an upload sets that time for all. It is one interval after the last
 /// upload, or soon if that has passed. With a fixed schedule, followers that need a little more than
-/// an interval would wait for two.
+/// an interval would wait for two. While the leader has much to send, it is always soon.
 pub(crate) fn next_upload(shard: &Shard, now: Nanos) -> Option<Nanos> {
     let (limits, transit) = (Limits::of(&shard.node), &shard.node.remote.transit);
+    let soon = now + limits.interval.min(limits.period()) / 8;
+    let is_hurried = now < Nanos(transit.hurried_until.load(Relaxed));
     let next = |last: u64| match Nanos(last) {
-        pending if pending > now => pending,
+        pending if pending > now && (pending <= soon || !is_hurried) => pending,
+        _ if is_hurried => soon,
         last => (last + limits.interval).max(now + limits.interval / 8),
     };
     transit.is_open.load(Relaxed).then(|| {
@@ -71,7 +74,7 @@ pub(crate) async fn deliver(
     let (bytes, limits) = (outcome.memory_bytes(), Limits::of(&shard.node));
     shard.node.remote.transit.offered_bytes.fetch_add(bytes as u64, Relaxed);
     // The second bound keeps responses without records out of the bucket.
-    let is_worthwhile = (limits.download_bytes_min().max(128)..=FRAME_BYTES_MAX).contains(&bytes);
+    let is_worthwhile = bytes >= limits.download_bytes_min().max(128);
     let Outcome::Records { pieces: frame, files, .. } = &outcome else { return outcome };
     if !may_upload || !is_worthwhile || !files.is_empty() {
         return outcome;

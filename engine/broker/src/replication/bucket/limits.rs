@@ -1,21 +1,17 @@
 //! The times and sizes of replication through the bucket, derived from the broker's settings.
 
 use crate::shard::node::Node;
-use model::io_sizes::TRANSIT_UPLOAD_MAX;
+use model::io_sizes::{TRANSIT_OBJECT_BYTES_MAX, TRANSIT_UPLOAD_MAX};
 use std::time::Duration;
 
-/// A larger response, which only a huge batch causes, travels directly.
-pub(super) const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The least limits of a fetch. A follower gets one response in each interval, so that response
-/// must hold all records of the interval.
-pub(crate) const RESPONSE_BYTES: i32 = 32 * 1024 * 1024;
-pub(crate) const PARTITION_BYTES: i32 = 16 * 1024 * 1024;
+/// An upload of this size has so many full objects that more frequent uploads add few requests.
+const LARGE_UPLOAD_BYTES: usize = 8 * TRANSIT_OBJECT_BYTES_MAX;
 
 /// The limits of one broker. Each time is capped at a part of `replica.lag.time.max.ms`, so that a
 /// slow store does not push a follower out of the ISR.
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
-    /// The time between two uploads.
+    /// The time between two uploads, unless the leader has much to send.
     pub(super) interval: Duration,
     /// The time limit of an upload. A store is also too slow if an upload and its download together
     /// take longer, because a record may wait for two of each.
@@ -35,6 +31,12 @@ impl Limits {
             round_trip: Duration::from_millis(1000).min(lag / 4),
             bytes_min: config.replication_bytes_min,
         }
+    }
+
+    /// The unit of time in which the traffic is judged. It does not follow the interval, because
+    /// responses may be a whole round trip apart however short the interval is.
+    pub(super) fn period(self) -> Duration {
+        (self.round_trip / 4).max(Duration::from_millis(1))
     }
 
     /// The longest that a healthy follower may lack a record: it waits for the response before
@@ -57,4 +59,10 @@ impl Limits {
     pub(super) fn download_bytes_min(self) -> usize {
         self.bytes_min / 40
     }
+}
+
+/// The size of an upload after which the next ones do not wait for the interval. Produce requests hold
+/// their memory during that wait, so a small budget for them lowers the size.
+pub(super) fn large_upload_bytes(node: &Node) -> usize {
+    LARGE_UPLOAD_BYTES.min(node.config.queued_request_bytes_max / 4)
 }

@@ -5,8 +5,8 @@
 //! any response that was slow to arrive. So an upload acknowledges nothing, no index can go stale
 //! after a truncation, and after any failure the same records travel directly.
 //!
-//! `lane` chooses the partitions on the follower, `leader` times a fetch, `uploads` and `downloads`
-//! use the store, and `cleanup` deletes the objects.
+//! `lane` chooses the partitions on the follower and `window` the size of its fetches, `leader` times
+//! a fetch, `uploads` and `downloads` use the store, and `cleanup` deletes the objects.
 
 pub(crate) mod cleanup;
 pub(crate) mod downloads;
@@ -14,3 +14,4 @@ pub(crate) mod lane;
 pub(crate) mod leader;
 pub(crate) mod limits;
 pub(crate) mod uploads;
+pub(crate) mod window;

@@ -1,11 +1,13 @@
 //! Uploads the responses of one interval as a shared object, and decides whether the leader uses
 //! the store at all. Everything here runs on shard 0.
 
-use super::limits::Limits;
+use super::limits::{Limits, large_upload_bytes};
 use crate::shard::shard::Shard;
-use crate::shard::transit::Upload;
+use crate::shard::transit::{Destination, Upload};
 use config::logging::warning;
 use model::io_sizes::TRANSIT_OBJECT_BYTES_MAX;
+use object_store::Bucket;
+use remote_storage::failure::Failure;
 use remote_storage::objects::Archive;
 use runtime::buffer::SharedBytes;
 use runtime::{clock, spawn, timer};
@@ -29,17 +31,29 @@ pub(super) async fn join(shard: &Rc<Shard>, frame: Vec<SharedBytes>) -> Option<V
     upload.ended.until(|| upload.places.get().map(|all| Some(all.as_ref()?[index].clone()))).await
 }
 
+/// Ends the waits for the interval until the followers of the current upload are back, which takes
+/// them a round trip and an fsync. A load then never waits with more than a response can hold.
+pub(crate) fn hurry(shard: &Shard) {
+    let until = clock::now() + 2 * Limits::of(&shard.node).round_trip;
+    shard.node.remote.transit.hurried_until.fetch_max(until.0, Relaxed);
+}
+
 async fn finish(shard: Rc<Shard>) {
     let (limits, transit) = (Limits::of(&shard.node), &shard.remote.transit);
     timer::sleep(limits.gathering()).await;
     let upload = transit.gathering.take().expect("only this task ends the gathering");
-    let (frames, archive) = (upload.frames.take(), transit.archive.borrow().clone());
+    let (frames, destination) = (upload.frames.take(), transit.destination.borrow().clone());
     let bytes: usize = frames.iter().flatten().map(|piece| piece.len()).sum();
+    if bytes >= large_upload_bytes(&shard.node) {
+        hurry(&shard);
+    }
     let mut places = None;
-    if let Some(archive) = archive.filter(|_| bytes >= limits.bytes_min / 2) {
+    if let Some(Destination { archive, bucket }) =
+        destination.filter(|_| bytes >= limits.bytes_min / 2)
+    {
         let object_bytes = bytes.div_ceil(bytes.div_ceil(TRANSIT_OBJECT_BYTES_MAX));
         let (objects, extents) = pack(&frames, object_bytes, || new_key(&shard, &archive));
-        if put_all(&shard, &archive, &objects).await {
+        if put_all(&shard, &bucket, &objects).await {
             transit.uploads.on_success();
             places = Some(extents);
         }
@@ -93,10 +107,10 @@ fn pack(
 }
 
 /// Returns whether all objects were stored in time.
-async fn put_all(shard: &Shard, archive: &Archive, objects: &[Object]) -> bool {
+async fn put_all(shard: &Shard, bucket: &Bucket, objects: &[Object]) -> bool {
     let (limit, failure) = (Limits::of(&shard.node).upload, std::cell::RefCell::new(None));
     let put = async |(key, body): &Object| {
-        if let Err(error) = archive.bucket.put(key, body).await {
+        if let Err(error) = bucket.put(key, body).await {
             failure.replace(Some(error.to_string()));
         }
     };
@@ -110,7 +124,7 @@ async fn put_all(shard: &Shard, archive: &Archive, objects: &[Object]) -> bool {
 
 fn on_failure(shard: &Shard, why: &str) {
     shard.node.remote.transit.is_open.store(false, Relaxed);
-    shard.remote.transit.archive.take();
+    shard.remote.transit.destination.take();
     if shard.remote.transit.uploads.on_failure(clock::now(), Limits::of(&shard.node).pause()) {
         warning!(
             "An upload for followers failed, so records travel directly until the store works.",
@@ -124,32 +138,41 @@ fn on_failure(shard: &Shard, why: &str) {
 pub(crate) async fn supervise(shard: Rc<Shard>) {
     let (limits, node, transit) =
         (Limits::of(&shard.node), &shard.node.remote.transit, &shard.remote.transit);
-    let mut credit = 0;
+    let (mut credit, look) = (0, 2 * limits.period());
     while !shard.is_stopping() {
-        timer::sleep(2 * limits.interval).await;
-        let per_interval = node.offered_bytes.swap(0, Relaxed).div_ceil(2) as usize;
+        timer::sleep(look).await;
+        let offered = node.offered_bytes.swap(0, Relaxed) as f64;
+        let per_interval = (offered * limits.interval.div_duration_f64(look)).ceil() as usize;
         // Once open, half the traffic is enough, because the added latency slows some producers.
         let needed = if credit > 0 { limits.bytes_min / 2 } else { limits.bytes_min };
         let needed = needed.max(1);
         credit = (credit + per_interval).saturating_sub(needed).min(CREDIT_LOOKS_MAX * needed);
         if credit == 0 || transit.uploads.is_paused(clock::now()) {
             node.is_open.store(false, Relaxed);
+            // This closes the connections, of which a peak may have left hundreds.
+            transit.destination.take();
             continue;
         }
-        let archive = match shard.remote.despite_pause().await {
-            Ok(archive) => archive,
+        let destination = match open(&shard).await {
+            Ok(destination) => destination,
             Err(failure) => {
                 on_failure(&shard, &failure.to_string());
                 continue;
             }
         };
-        let is_proven = transit.archive.borrow().is_some();
-        let probe = || [(new_key(&shard, &archive), vec![SharedBytes::copy_of(&[0])])];
-        if is_proven || put_all(&shard, &archive, &probe()).await {
-            transit.archive.replace(Some(archive));
+        let is_proven = transit.destination.borrow().is_some();
+        let probe = || [(new_key(&shard, &destination.archive), vec![SharedBytes::copy_of(&[0])])];
+        if is_proven || put_all(&shard, &destination.bucket, &probe()).await {
+            transit.destination.replace(Some(destination));
             node.is_open.store(true, Relaxed);
         }
     }
+}
+
+async fn open(shard: &Shard) -> Result<Destination, Failure> {
+    let (archive, bucket) = (shard.remote.despite_pause().await?, shard.remote.transit_bucket()?);
+    bucket.set_anchor(archive.layout.identity());
+    Ok(Destination { archive, bucket })
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ mod truncation;
 use crate::cluster::peers;
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::partitions::replicated::now_ms;
+use crate::replication::bucket::downloads::Downloads;
 use crate::replication::bucket::lane::BucketLane;
 use crate::replication::bucket::limits::Limits;
 use crate::replication::division::Division;
@@ -100,6 +101,7 @@ pub(crate) struct ReplicaFetcher {
     mode: FetchMode,
     lane: Lane,
     bucket: BucketLane,
+    downloads: Downloads,
     catch_up: CatchUp,
     connection: Connection,
     /// The source broker's address, and the settings for connections to it.
@@ -169,6 +171,7 @@ impl ReplicaFetcher {
                 Ok(connection) => {
                     let (shard, view) = (Rc::clone(&shard), Rc::clone(&view));
                     let mut fetcher = Self {
+                        downloads: Downloads::new(&shard),
                         shard,
                         view,
                         id,
@@ -352,6 +355,7 @@ impl ReplicaFetcher {
         self.until_durable().await;
         let route = shard.routes.enter(Traffic::Fetch, Scope::FetchResponse(body, version)).await;
         self.process_response(&got, &names).await?;
+        self.adjust_window(&got, path);
         self.divide_partitions(&got, path);
         drop(route);
         self.return_caught_up(&got, &names).await;

@@ -7,7 +7,6 @@ use super::led_by;
 use crate::fetch::throttle::{self, ThrottleSide};
 use crate::partitions::replicated::now_ms;
 use crate::replication::bucket::downloads;
-use crate::replication::bucket::limits::{PARTITION_BYTES, RESPONSE_BYTES};
 use crate::replication::remote_ranges::CONSUMER_LIMITS;
 use crate::replication::session::{Changes, FetchTarget, SessionPartition};
 use crate::replication::source::{FetcherId, Source};
@@ -251,10 +250,10 @@ impl ReplicaFetcher {
         match self.mode {
             _ if self.lane.is_consumer() => (CONSUMER_LIMITS, CONSUMER_LIMITS.partition_max_bytes),
             FetchMode::Replica if self.bucket.is_bucket() => {
-                let mut limits = self.replica_limits();
-                limits.max_bytes = limits.max_bytes.max(RESPONSE_BYTES);
-                limits.max_wait_ms = limits.max_wait_ms.min(HANDOVER_WAIT_MS);
-                (limits, configured.max(PARTITION_BYTES))
+                let (max_bytes, partition_max_bytes) = self.downloads.reserve(&self.shard);
+                let limits = self.replica_limits();
+                let max_wait_ms = limits.max_wait_ms.min(HANDOVER_WAIT_MS);
+                (FetchLimits { max_bytes, max_wait_ms, ..limits }, partition_max_bytes)
             }
             FetchMode::Replica if self.catch_up.division.has_second() => {
                 let mut limits = self.replica_limits();

@@ -2,8 +2,8 @@
 //! partitions from one of a leader's two fetchers to the other.
 
 use super::{Lanes, ReplicaFetcher};
-use crate::replication::bucket::downloads;
 use crate::replication::bucket::limits::Limits;
+use crate::replication::bucket::window::Window;
 use crate::replication::session::FetchTarget;
 use metadata::image::MetadataImage;
 use model::{BrokerId, PartitionIndex, TopicId, TopicPartition, TopicRef};
@@ -11,6 +11,7 @@ use runtime::buffer::SharedBytes;
 use runtime::clock;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 use wire::fetch::Fetched;
 use wire::fetch_reference::{Reference, SINCE};
 use wire::header::read_response_header;
@@ -20,13 +21,14 @@ use wire::{ApiKey, WireError};
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Path {
     Direct,
-    Bucket,
+    /// Its upload and its download took this time.
+    Bucket(Duration),
 }
 
 impl ReplicaFetcher {
     /// The response that a frame is or refers to. Returns `None` if its download has failed.
     pub(super) async fn resolve(
-        &self,
+        &mut self,
         frame: SharedBytes,
         version: i16,
     ) -> Result<Option<(SharedBytes, Path)>, WireError> {
@@ -35,10 +37,26 @@ impl ReplicaFetcher {
             && let Some(reference) =
                 Reference::of_response(read_response_header(&frame, ApiKey::Fetch, version)?.1)?
         {
-            let resolved = Box::pin(downloads::resolve(&self.shard, &reference)).await;
-            return Ok(resolved.map(|frame| (frame, Path::Bucket)));
+            let resolved = Box::pin(self.downloads.resolve(&self.shard, &reference)).await;
+            return Ok(resolved.map(|(frame, took)| (frame, Path::Bucket(took))));
         }
         Ok(Some((frame, Path::Direct)))
+    }
+
+    /// Sizes the next fetch through the bucket by a response.
+    pub(super) fn adjust_window(&mut self, got: &[Fetched<'_>], path: Path) {
+        if !self.bucket.is_bucket() {
+            return;
+        }
+        let sizes = got.iter().map(|part| part.records.len());
+        let got = Window { response: sizes.clone().sum(), partition: sizes.max().unwrap_or(0) };
+        let window = &mut self.downloads.window;
+        match path {
+            Path::Bucket(took) => *window = window.after(got, took, Limits::of(&self.shard.node)),
+            // Its size may be the reason why the response's upload or download has failed.
+            Path::Direct if got.response > 0 => *window = Window::MIN,
+            Path::Direct => {}
+        }
     }
 
     /// Whether the topic has the setting, and this fetcher's leader is in another rack.
@@ -75,7 +93,7 @@ impl ReplicaFetcher {
             if !part.records.is_empty() && self.should_use_bucket(&image, topic_id) {
                 let (totals, bytes) = (&shard.node.remote.transit, part.records.len());
                 let total =
-                    if path == Path::Bucket { &totals.bucket_bytes } else { &totals.direct_bytes };
+                    if path == Path::Direct { &totals.direct_bytes } else { &totals.bucket_bytes };
                 total.fetch_add(bytes as u64, Relaxed);
                 let is_busy = self.bucket.on_records(bytes, clock::now(), Limits::of(&shard.node));
                 must_move |= is_busy && can_use_bucket && !self.follower.is_backing_off(id);

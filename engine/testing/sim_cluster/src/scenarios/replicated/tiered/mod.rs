@@ -35,3 +35,5 @@ mod standalone;
 #[cfg(test)]
 mod tools;
 pub(crate) mod transit;
+#[cfg(test)]
+mod transit_scenes;

@@ -4,6 +4,7 @@ use crate::clients::leaders::{Leaders, address_of};
 use crate::clients::peer::{FetchedRecords, batch_of};
 use crate::scenarios::replicated::Run;
 use crate::scenarios::replicated::tiered::cluster::{Cluster, local_start, tiered_topic};
+use crate::shape::TopicSettings;
 use crate::shared::Phase;
 use fake_store::{FakeStore, Fault, Operation, Request};
 use model::{BrokerId, ErrorCode, PartitionIndex, Producer, TopicPartition};
@@ -130,7 +131,16 @@ impl Stage {
 
     /// Creates the topic with `min.insync.replicas=1`.
     pub(super) fn create_topic(&mut self, partitions: i32, replicas: usize) {
-        self.run.create_topic((TOPIC, partitions, replicas, 1), tiered_topic());
+        self.create_topic_with(partitions, replicas, tiered_topic());
+    }
+
+    pub(super) fn create_topic_with(
+        &mut self,
+        partitions: i32,
+        replicas: usize,
+        settings: TopicSettings,
+    ) {
+        self.run.create_topic((TOPIC, partitions, replicas, 1), settings);
         let model = self.run.model();
         let id = *model.cluster.topics.iter().find(|(_, one)| one.name == TOPIC).unwrap().0;
         drop(model);
