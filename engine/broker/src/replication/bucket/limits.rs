@@ -4,7 +4,7 @@ use crate::shard::node::Node;
 use model::io_sizes::{TRANSIT_OBJECT_BYTES_MAX, TRANSIT_UPLOAD_MAX};
 use std::time::Duration;
 
-/// An upload of this size has so many full objects that more frequent uploads add few requests.
+/// An upload of this size fills eight objects, so more frequent uploads add few requests.
 const LARGE_UPLOAD_BYTES: usize = 8 * TRANSIT_OBJECT_BYTES_MAX;
 
 /// The limits of one broker. Each time is capped at a part of `replica.lag.time.max.ms`, so that a

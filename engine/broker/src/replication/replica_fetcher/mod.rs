@@ -169,11 +169,10 @@ impl ReplicaFetcher {
             let was_connected = opened.is_ok();
             let why = match opened {
                 Ok(connection) => {
-                    let (shard, view) = (Rc::clone(&shard), Rc::clone(&view));
                     let mut fetcher = Self {
                         downloads: Downloads::new(&shard),
-                        shard,
-                        view,
+                        shard: Rc::clone(&shard),
+                        view: Rc::clone(&view),
                         id,
                         mode,
                         lane: lane.clone(),

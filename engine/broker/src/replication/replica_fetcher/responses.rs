@@ -184,16 +184,7 @@ impl ReplicaFetcher {
         }
         let mut slice = Slice::begin();
         while let Ok((batch, behind)) = RecordBatch::split_first(rest) {
-            // A response through the bucket may have hundreds of megabytes for one partition.
-            if self.bucket.is_bucket() && slice.is_over() {
-                let at = one.position();
-                timer::next_turn().await;
-                if !self.is_unchanged(one, at) {
-                    self.back_off(one.id);
-                    return None;
-                }
-                slice = Slice::begin();
-            }
+            self.yield_between_batches(one, &mut slice).await?;
             rest = behind;
             let (base, epoch) = (batch.base_offset(), batch.leader_epoch());
             let taken =
@@ -240,6 +231,21 @@ impl ReplicaFetcher {
             failures,
             start,
         })
+    }
+
+    /// Yields if the time slice is over, because a response through the bucket may have hundreds of
+    /// megabytes for one partition. Returns `None` if the rest of its records no longer applies.
+    async fn yield_between_batches(&mut self, one: &FetchTarget, slice: &mut Slice) -> Option<()> {
+        if self.bucket.is_bucket() && slice.is_over() {
+            let at = one.position();
+            timer::next_turn().await;
+            if !self.is_unchanged(one, at) {
+                self.back_off(one.id);
+                return None;
+            }
+            *slice = Slice::begin();
+        }
+        Some(())
     }
 
     /// Appends empty batches up to `to`, for offsets at which the source has no records.
