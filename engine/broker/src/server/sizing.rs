@@ -81,7 +81,6 @@ pub(crate) fn fit(config: &mut Config, host: &Host) -> Result<Fitted, String> {
         ));
     }
     let mut warnings = fit_memory(config, host.memory_bytes, spare, shards);
-    raise_for_store(config, spare);
     warnings.extend(fit_journals(config, host, spare, shards));
     // Two brokers that each pin fewer threads than there are CPUs would pile up on the first ones.
     let has_its_cpus = (usable_cpus..=host.cpus).contains(&shards)
@@ -199,6 +198,7 @@ fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) ->
         config.receive_chunk_bytes.min((spare / 1024).max(64 * KIB).next_multiple_of(64 * KIB));
     config.spare_buffers = config.spare_buffers.min(share(64 * shards) / MIB);
     config.journal_read_bytes_max = (spare / 8).min(RECOVERY_BYTES * config.data_dirs.len());
+    raise_for_store(config, spare);
     if config.remote.store.is_some() {
         let wanted = std::mem::take(&mut config.remote.upload_buffer_bytes);
         let others = worst_case_bytes(config, shards) + limit / UNBUDGETED_SHARE;
