@@ -18,8 +18,10 @@ pub(super) const RECENT_NS: f64 = 1e9;
 const LIMITED_SHARE: f64 = 0.6;
 /// With this many writes in progress, a long latency is a queue even if no write was fast.
 const DEEP_QUEUE_WRITES: f64 = 3.0;
-/// Otherwise the mean latency must exceed the lowest recent one by this factor.
-const UNEVEN_FACTOR: f64 = 1.2;
+/// Otherwise large writes must take this multiple of a small frame's time, or larger groups would cost nothing.
+const LARGE_WRITE_FACTOR: f64 = 1.25;
+/// The weight of the last large write in their mean latency.
+const LARGE_WRITE_WEIGHT: f64 = 0.125;
 /// Volumes are provisioned with about this bandwidth per operation, so smaller writes lack operations.
 const BYTES_PER_OPERATION: f64 = 32.0 * 1024.0;
 /// Group commit keeps a disk flushing under any load. That limits only groups of this size.
@@ -27,7 +29,7 @@ const FULL_GROUP_BYTES: f64 = 256.0 * 1024.0;
 /// Journals are paced once their small frames have queued for this many windows.
 const CROWDED_WINDOWS: u32 = 4;
 /// Pacing hides whether it is still needed, so it ends after this multiple of those windows.
-const PACED_FACTOR: f64 = 32.0;
+const PACED_FACTOR: f64 = 100.0;
 /// Pacing also ends if a frame takes less than this part of a round.
 const RECOVERED_LATENCY: f64 = 1.0 / 8.0;
 /// A paced journal leaves out one round for every two journals, and at most this many.
@@ -103,10 +105,11 @@ impl Fastest {
 #[derive(Debug, Default)]
 pub(super) struct DiskMonitor {
     pub(super) state: DiskState,
-    /// The fastest writes since the disk was last idle, of the last `RECENT_NS`, and since then.
+    /// The fastest writes since the disk was last idle, and those of a recent span with its length.
     ever: Fastest,
-    recent: Fastest,
-    current: (Fastest, f64),
+    recent: (Fastest, f64),
+    /// The mean latency of the large writes without an fsync.
+    large_write_ns: f64,
     /// The number and the time of the consecutive windows in which small frames queued.
     crowded: (u32, f64),
     paced_ns_left: f64,
@@ -117,20 +120,24 @@ pub(super) struct DiskMonitor {
 impl DiskMonitor {
     pub(super) fn on_write(&mut self, write: &Write) {
         self.ever.on_write(write);
-        self.current.0.on_write(write);
+        self.recent.0.on_write(write);
+        if write.kind == WriteKind::Unsynced && write.bytes as f64 > BYTES_PER_OPERATION {
+            let latency_ns = write.ended.since(write.started) as f64;
+            self.large_write_ns += LARGE_WRITE_WEIGHT * (latency_ns - self.large_write_ns);
+        }
         self.state.slow_flush_ns = self.ever.slow_flush_ns(SLOW_FLUSH_FACTOR);
     }
 
     /// `lacks_bandwidth` is the threshold's estimate, if it has one.
     pub(super) fn on_window(&mut self, window: &Window, lacks_bandwidth: Option<bool>) {
-        self.current.1 += window.elapsed_ns;
-        if self.current.1 >= RECENT_NS / 2.0 {
-            self.recent = std::mem::take(&mut self.current).0;
+        self.recent.1 += window.elapsed_ns;
+        if self.recent.1 >= RECENT_NS / 2.0 {
+            let (recent, _) = std::mem::take(&mut self.recent);
             if self.state.slow_flush_ns.is_none()
                 && window.frames > window.flushes / 2.0
-                && self.recent.slow_flush_ns(NEWLY_SLOW_FACTOR).is_some()
+                && recent.slow_flush_ns(NEWLY_SLOW_FACTOR).is_some()
             {
-                self.ever = self.recent;
+                self.ever = recent;
             }
         }
         self.state.has_queue =
@@ -162,7 +169,8 @@ impl DiskMonitor {
         }
         // A disk whose latency has grown has no queue: more requests in flight would get more.
         let is_queue = window.flush_ns > DEEP_QUEUE_WRITES * window.elapsed_ns
-            || window.latency_ns() > UNEVEN_FACTOR * self.recent.durable_ns();
+            || window.bytes_in_flight() > FULL_GROUP_BYTES
+            || self.large_write_ns > LARGE_WRITE_FACTOR * window.latency_ns();
         let is_large = window.bytes >= BYTES_PER_OPERATION * window.writes;
         let is_bandwidth = lacks_bandwidth.unwrap_or(is_large);
         let limit = if is_bandwidth { Limit::Bandwidth } else { Limit::Iops };

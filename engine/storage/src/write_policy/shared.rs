@@ -67,7 +67,7 @@ impl WritePolicy {
             all + window.journaled_bytes + window.direct_bytes,
         ];
         if !std::mem::take(&mut self.is_settling) {
-            self.disk.on_window(&window, self.control.lacks_bandwidth);
+            self.disk.on_window(&window, self.control.lacks_bandwidth());
             self.is_settling =
                 self.pinned.is_none() && self.control.on_window(&window, &self.disk.state);
         }

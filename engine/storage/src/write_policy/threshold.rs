@@ -39,21 +39,27 @@ const MIXED_INTERVAL: f64 = 4.0;
 const CHANGE: f64 = 1.65;
 /// With fewer bytes in flight, a queue does not come from a lack of bandwidth.
 const QUEUE_BYTES_MIN: f64 = 200.0 * 1024.0;
+/// A disk that keeps up has slow spells too, so a queue counts only after this time.
+const SPELL_NS: f64 = 200e6;
 /// In a deep queue, the journal takes the flushes that fill this part of the bandwidth. Each window
 /// moves the share by this multiple of the difference.
 const FULL_BANDWIDTH: f64 = 0.92;
 const STEP_PER_BANDWIDTH: f64 = 0.9;
-/// The weight of the last window in the estimates of the bandwidth and of the lead.
+/// The weight of the last window in the estimates.
 const SMOOTHING: f64 = 0.3;
 /// The lead with which direct flushes start. They need a few slow windows to fall behind.
 const FIRST_LEAD: f64 = 0.07;
 /// A window counts with at most this lead or lag, so that a change of the load shows soon.
 const LEAD_MAX: f64 = 0.3;
+/// Where bandwidth is the limit, a direct flush costs only its padding: at most this part of its bytes.
+const PADDED_COST: f64 = 0.6;
 /// Without a queue, bytes are free and a direct flush only adds latency. It then counts as costing
 /// at least this multiple of its bytes.
 const UNQUEUED_COST: f64 = 1.3;
 /// Without a queue, each window takes the threshold this part of the way to its default.
 const RELAXATION: f64 = 0.01;
+/// The same for a disk that is not even busy.
+const IDLE_RELAXATION: f64 = 0.05;
 /// The bisection of a threshold takes this many steps, which leave an error of 0.2%.
 const BISECTIONS: u32 = 12;
 
@@ -82,11 +88,13 @@ pub(super) struct ThresholdControl {
     /// The size around which the threshold lies, or `None` while it is the disk's default.
     bytes: Option<f64>,
     pub(super) costs: Costs,
-    /// Whether a direct flush costs less than its bytes would in the journal, if that is known.
-    pub(super) lacks_bandwidth: Option<bool>,
+    /// The mean of the bytes of bandwidth that each byte of the direct flushes has cost.
+    direct_cost: Option<f64>,
     /// The sizes of recent flushes that could take either way.
     sizes: VecDeque<u32>,
     has_new_sizes: bool,
+    /// By how much the recent time with a queue exceeds that without one.
+    queued_ns: f64,
     /// The bytes per nanosecond that the saturated disk writes if the journal takes all flushes.
     bandwidth: Option<f64>,
     /// By which part the recent throughput exceeds that of the journal alone.
@@ -115,6 +123,11 @@ impl ThresholdControl {
         self.bytes.map_or_else(|| default_of(disk), Threshold::around)
     }
 
+    /// Whether bandwidth and not operations limits the disk, if that is known.
+    pub(super) fn lacks_bandwidth(&self) -> Option<bool> {
+        self.direct_cost.map(|cost| cost < PADDED_COST)
+    }
+
     /// Samples the size of a flush that could take either way.
     pub(super) fn on_flush(&mut self, bytes: u32) {
         if self.sizes.len() == SAMPLED_FLUSHES {
@@ -127,7 +140,7 @@ impl ThresholdControl {
     /// Takes the next window into account. Returns true if the share has jumped.
     pub(super) fn on_window(&mut self, window: &Window, disk: &DiskState) -> bool {
         let has_choice = std::mem::take(&mut self.has_new_sizes) && window.is_busy();
-        let has_queue = disk.has_queue && window.bytes_in_flight() >= QUEUE_BYTES_MIN;
+        let has_queue = self.has_lasting_queue(window, disk);
         self.estimate_bandwidth(window, has_queue);
         let probe = self.probe.take();
         // A probe of a deep queue takes seconds, and still is inexact. But such a disk overlaps its
@@ -170,14 +183,24 @@ impl ThresholdControl {
         true
     }
 
+    /// Whether writes queue in a way that another threshold may change.
+    fn has_lasting_queue(&mut self, window: &Window, disk: &DiskState) -> bool {
+        let has_queue =
+            disk.has_queue && disk.pacing.is_none() && window.bytes_in_flight() >= QUEUE_BYTES_MIN;
+        let change = if has_queue { window.elapsed_ns } else { -window.elapsed_ns };
+        self.queued_ns = (self.queued_ns + change).clamp(0.0, 2.0 * SPELL_NS);
+        has_queue && self.queued_ns >= SPELL_NS
+    }
+
     fn estimate_bandwidth(&mut self, window: &Window, has_queue: bool) {
         let is_journaled = window.direct_bytes < NEGLIGIBLE_SHARE * window.journaled_bytes;
-        if has_queue && (self.bandwidth.is_some() || window.journaled_bytes > window.direct_bytes) {
+        self.bandwidth.take_if(|bandwidth| has_queue && window.bandwidth() > CHANGE * *bandwidth);
+        if has_queue && (is_journaled || self.bandwidth.is_some()) {
             // Direct flushes can only lower the bandwidth.
             let mean = self.bandwidth.get_or_insert(window.bandwidth());
             let seen =
                 if is_journaled { window.bandwidth() } else { window.bandwidth().max(*mean) };
-            *mean += SMOOTHING * (seen - *mean);
+            *mean += if seen < *mean / CHANGE { seen - *mean } else { SMOOTHING * (seen - *mean) };
         }
         self.lead = match self.bandwidth.filter(|_| !is_journaled) {
             Some(bandwidth) => {
@@ -192,8 +215,9 @@ impl ThresholdControl {
     fn fill_bandwidth(&mut self, window: &Window, bandwidth: f64, threshold: Threshold) {
         let unused = FULL_BANDWIDTH - window.padded_bandwidth() / bandwidth;
         self.move_to(self.share_at(threshold) + STEP_PER_BANDWIDTH * unused);
-        self.estimate_costs(window, (bandwidth - window.bandwidth()) / window.direct_rate());
-        self.lacks_bandwidth = Some(unused < NEGLIGIBLE_SHARE);
+        if window.direct_rate() > 0.0 {
+            self.estimate_costs(window, (bandwidth - window.bandwidth()) / window.direct_rate());
+        }
         self.interval = self.interval.max(MIXED_INTERVAL);
         self.waited += 1.0;
     }
@@ -203,7 +227,8 @@ impl ThresholdControl {
         if let Some(bytes) = self.bytes
             && (!window.is_busy() || !has_queue && bytes < default)
         {
-            let bytes = bytes * (default / bytes).powf(RELAXATION);
+            let part = if window.is_busy() { RELAXATION } else { IDLE_RELAXATION };
+            let bytes = bytes * (default / bytes).powf(part);
             self.bytes = ((bytes / default).ln().abs() > NEGLIGIBLE_SHARE).then_some(bytes);
         }
     }
@@ -214,7 +239,7 @@ impl ThresholdControl {
             // Only the latency limits the producers, and a frame takes less time than an fsync. A
             // lowered threshold, however, is the reason that the queue has gone.
             let is_lowered = self.bytes.is_some_and(|bytes| bytes < Threshold::DEFAULT.bytes());
-            let is_due = self.waited >= self.interval.max(FIRST_INTERVAL);
+            let is_due = self.queued_ns == 0.0 && self.waited >= self.interval.max(FIRST_INTERVAL);
             return (is_due && !is_lowered && share < 1.0 - NEGLIGIBLE_SHARE)
                 .then_some(1.0 - share);
         }
@@ -260,10 +285,11 @@ impl ThresholdControl {
     /// Derives the costs from the bytes of bandwidth that each byte of the direct flushes has cost.
     fn estimate_costs(&mut self, window: &Window, cost: f64) {
         let bytes = self.sizes.iter().map(|bytes| f64::from(*bytes));
-        let (cost, flush_bytes) = (cost.max(0.0), bytes.sum::<f64>() / self.sizes.len() as f64);
+        let mean = self.direct_cost.get_or_insert(cost.max(0.0));
+        *mean += SMOOTHING * (cost.max(0.0) - *mean);
+        let (cost, flush_bytes) = (*mean, bytes.sum::<f64>() / self.sizes.len() as f64);
         let byte_ns = (window.bandwidth() + cost * window.direct_rate()).recip();
         self.costs = Costs { byte_ns, direct_flush_ns: cost * flush_bytes * byte_ns };
-        self.lacks_bandwidth = Some(cost < 1.0);
     }
 
     /// The part of the sampled flushes' bytes that the journal takes with this threshold.

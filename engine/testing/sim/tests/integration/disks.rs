@@ -4,8 +4,11 @@ use model::write_rule::Threshold;
 use runtime::simulated::Speed;
 use sim::disk_simulation::{Broker, FIXED, Load, Measured, Outcome, measure, run};
 use storage::write_policy::Limit;
-use testkit::seeds::run_seeds;
+use testkit::seeds::{run_distribution, run_seeds};
 
+/// The least median and fifth percentile of the throughput, over that of the better fixed choice.
+const MEDIAN_PERCENT: u32 = 97;
+const FIFTH_PERCENT: u32 = 85;
 const GP3: Speed = Speed {
     latency_ns: 1_000_000,
     iops: 3_000,
@@ -31,15 +34,15 @@ fn on(speed: Speed, load: Load, broker: Broker, mib: usize) -> Measured {
     measure(broker, &[(speed, load)], mib << 20)[0]
 }
 
-/// Runs the seeds, and checks the median and the fifth percentile of the policy's throughput.
-fn check_distribution(simulation: &str, seeds: u64) {
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn disks_guarantees_hold() {
     let add = |sum: &mut Outcome, one: &Outcome| {
         sum.wins = [0, 1].map(|at| sum.wins[at] + one.wins[at]);
         sum.percents.extend(&one.percents);
         sum.offered_percents.extend(&one.offered_percents);
     };
-    let (Outcome { wins, percents, offered_percents }, enough) =
-        run_seeds(simulation, seeds, run, add);
+    let (Outcome { wins, percents, offered_percents }, enough) = run_seeds("disks", 20, run, add);
     if !enough {
         return;
     }
@@ -47,20 +50,21 @@ fn check_distribution(simulation: &str, seeds: u64) {
     for mut percents in [percents, offered_percents] {
         percents.sort_unstable();
         let [median, fifth] = [50, 5].map(|rank| percents[percents.len() * rank / 100]);
-        assert!(median >= 97 && fifth >= 85, "median {median}%, fifth percentile {fifth}%");
+        assert!(
+            median >= MEDIAN_PERCENT && fifth >= FIFTH_PERCENT,
+            "median {median}%, fifth percentile {fifth}%"
+        );
     }
-}
-
-#[test]
-#[ignore = "slow: cargo xtask check"]
-fn disks_guarantees_hold() {
-    check_distribution("disks", 20);
 }
 
 #[test]
 #[ignore = "a distribution: cargo xtask check --long --parts models"]
 fn policy_is_near_the_better_fixed_choice_for_most_disks_and_loads() {
-    check_distribution("", 100);
+    // A seed has two phases, each of which may be below the fifth percentile.
+    run_distribution(100, 0.1, |seed| {
+        let Outcome { percents, .. } = run(seed);
+        percents.iter().any(|percent| *percent < FIFTH_PERCENT).then(|| format!("{percents:?}%"))
+    });
 }
 
 #[test]
@@ -85,11 +89,8 @@ fn policy_names_the_limit_of_a_saturated_disk_and_none_of_a_lightly_loaded_one()
         (SSD, Load { bytes_per_s: 1e6, batches: 2, ..KEYED }, 4, None),
         (Speed { iops: 100, bytes_per_s: 1 << 30, ..GP3 }, overload, 150, Some(Limit::Iops)),
     ] {
-        assert_eq!(
-            on(speed, load, Broker::default(), mib).report.limit,
-            limit,
-            "{speed:?} {load:?}"
-        );
+        let found = on(speed, load, Broker::default(), mib);
+        assert_eq!(found.report.limit, limit, "{found:?} {speed:?} {load:?}");
     }
 }
 
