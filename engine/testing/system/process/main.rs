@@ -82,4 +82,5 @@ mod tiered_compaction;
 mod tiering;
 mod tiering_operators;
 mod transactions;
+mod write_rule;
 mod zero_copy;
