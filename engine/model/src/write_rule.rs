@@ -22,7 +22,7 @@ pub enum Need {
         /// The journal would have to copy these bytes too.
         unsynced_bytes: u32,
     },
-    /// Only a write, but so many logs are active that their writes would exhaust the operations.
+    /// Only a write, but the writes of all active logs together would exhaust the operations.
     OneOfManyWrites,
     /// Only a write, which would wait behind those of other logs.
     QueuedWrite,
