@@ -93,10 +93,10 @@ impl Group {
         let ((started, _), mut seen_bytes) = (self.last_frame.get(), 0);
         let ends = (1..=u64::from(rounds)).map(|round| Nanos(started.0 + round * round_ns));
         for end in ends.filter(|end| clock::now() < *end) {
+            timer::sleep_until(end).await;
             if std::mem::replace(&mut seen_bytes, self.bytes.get()) == self.bytes.get() {
                 return;
             }
-            timer::sleep_until(end).await;
         }
     }
 

@@ -187,6 +187,15 @@ fn sixteen_shards_need_at_most_half_as_many_operations_again_as_one() {
 }
 
 #[test]
+fn paced_journals_write_no_further_frames_between_rare_requests() {
+    let slow = Speed { latency_ns: 5_000_000, iops: 600, ..GP3 };
+    let load = Load { batches: 64, bytes_per_s: 2.5e6, ..KEYED };
+    let broker = Broker { shards: 16, journal_bytes: (48 << 20, 0), pinned: None };
+    let found = on(slow, load, broker, 40);
+    assert!(found.iops < slow.iops as f64 / 4.0, "{found:?}");
+}
+
+#[test]
 fn full_journal_slows_producers_down_without_costing_more_operations() {
     let broker = Broker { journal_bytes: (2 << 20, 0), ..Broker::default() };
     let [light, heavy] = [5e6, f64::INFINITY]
