@@ -22,7 +22,7 @@ const IDLE_NS: u64 = 1_000_000_000;
 pub struct Report {
     /// The part of the recently flushed bytes that went through a journal.
     pub journaled_share: f64,
-    /// The current threshold.
+    /// The current threshold. Unless it is pinned, the small flushes are always below it.
     pub threshold: Threshold,
     /// The estimates, which are 0 until writes have queued.
     pub costs: Costs,
@@ -95,14 +95,19 @@ impl SharedPolicy {
     #[must_use]
     pub fn report(&self) -> Report {
         let policy = self.lock();
-        let is_current = clock::now().since(policy.last_write) < 2 * IDLE_NS;
+        // The next write after an idle time starts from the defaults.
+        let idle = WritePolicy { pinned: policy.pinned, ..WritePolicy::default() };
+        let is_idle = clock::now().since(policy.last_write) >= 2 * IDLE_NS;
+        let current = if is_idle { &idle } else { &*policy };
+        let is_lowest = current.threshold().bytes() < SMALL_FLUSH_BYTES.into();
+        let lowest = current.pinned.unwrap_or(Threshold::exactly(SMALL_FLUSH_BYTES));
         let (window, [journaled, all]) = (policy.window, policy.flushed);
         let all = all + window.journaled_bytes + window.direct_bytes;
         Report {
             journaled_share: (journaled + window.journaled_bytes) / all.max(1.0),
-            threshold: policy.threshold(),
-            costs: policy.control.costs,
-            limit: policy.disk.limit().filter(|_| is_current),
+            threshold: if is_lowest { lowest } else { current.threshold() },
+            costs: current.control.costs,
+            limit: current.disk.limit(),
         }
     }
 }

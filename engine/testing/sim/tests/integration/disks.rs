@@ -245,6 +245,17 @@ fn pinned_threshold_holds_on_a_saturated_disk_and_shows_in_the_report() {
 }
 
 #[test]
+fn reported_threshold_includes_the_small_flushes_and_is_the_default_on_an_idle_disk() {
+    let overload = Load { bytes_per_s: f64::INFINITY, ..README };
+    // The report of the second load follows a request every three seconds.
+    let rare = Load { batch_bytes: 1_000_000, batches: 1, bytes_per_s: 3e5, ..README };
+    let found = measure(Broker::default(), &[(GP3, overload), (GP3, rare)], 150 << 20);
+    assert_eq!(found[0].report.threshold, FIXED[1]);
+    let idle = found[1].report;
+    assert_eq!((idle.threshold, idle.costs.byte_ns), (Threshold::DEFAULT, 0.0));
+}
+
+#[test]
 fn estimates_show_the_bandwidth_or_the_operations_of_a_saturated_disk() {
     let load = Load { bytes_per_s: f64::INFINITY, ..README };
     let costs = |speed| on(speed, load, Broker::default(), 200).report.costs;
