@@ -339,9 +339,10 @@ settings! {
      partition fsyncs separately; any other value must be at least 24 MiB. The default grows \
      to 1 GiB with the active partitions, but all journals take at most a tenth of a volume and an eighth of the memory limit.";
     "weir.journal.flush.bytes.max" = "-1", Int("BYTES", -1, 2 << 20),
-    "A partition's flush of up to this size goes through the journal, and a larger one directly to \
-     its log segment. A lower value saves disk bandwidth, and a higher one saves IOPS; durability \
-     is the same. With -1, the broker adapts the size to each disk and load.";
+    "A partition's flush that needs an fsync goes through the journal up to this size, and otherwise \
+     directly to its log segment. A lower value saves disk bandwidth, and a higher one saves IOPS; \
+     durability is the same. Other flushes use the journal only while many partitions write, and \
+     never above this size. With -1, the broker adapts the size to each disk and load.";
     "weir.tail.cache.bytes" = "67108864", Long("BYTES", 1 << 20, 1 << 40),
     "Memory for the newest records. The broker has one budget of this much per active shard, \
      counting at least two shards, and allocates it as records arrive. The default grows to \
