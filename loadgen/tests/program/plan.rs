@@ -810,7 +810,7 @@ fn each_assumption_and_objective_has_the_bill_of_a_plan_with_that_input() {
 
 #[test]
 fn each_objective_has_the_bill_of_a_new_plan_even_if_that_needs_idle_brokers() {
-    let base = "--target-rate 1GB --zones 3 --target-partitions 30 --growth 5";
+    let base = "--target-rate 1GB --zones 3 --target-partitions 24 --growth 5";
     let plan = Plan::of(&format!("{base} --objective 2s"));
     let all = plan.json["objectives"].as_array().unwrap();
     let first = all.iter().find(|one| one["per_month"]["Weir"].is_number()).unwrap();
