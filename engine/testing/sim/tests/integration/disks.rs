@@ -60,9 +60,10 @@ fn disks_guarantees_hold() {
 #[test]
 #[ignore = "a distribution: cargo xtask check --long --parts models"]
 fn policy_is_near_the_better_fixed_choice_for_most_disks_and_loads() {
-    // A seed has two phases, each of which may be below the fifth percentile.
+    // A seed misses if any of its phases is below the fifth percentile, at either load.
     run_distribution(100, 0.1, |seed| {
-        let Outcome { percents, .. } = run(seed);
+        let Outcome { percents, offered_percents, .. } = run(seed);
+        let percents = [percents, offered_percents].concat();
         percents.iter().any(|percent| *percent < FIFTH_PERCENT).then(|| format!("{percents:?}%"))
     });
 }
