@@ -1,6 +1,7 @@
 //! Finds batch boundaries in log data that may span several buffers.
 
 use model::{Offset, ProducerId, RecordBatch};
+use remote_storage::pieces::slices;
 use runtime::buffer::SharedBytes;
 use share_partition::{AcquiredRecords, FoundBatch};
 use std::ops::Range;
@@ -64,7 +65,7 @@ impl Scanned {
             self.batches.push(batch);
             (at, continues) = (at + bytes, wants_more(&batch));
         }
-        self.pieces.extend(slice(pieces, 0..at));
+        self.pieces.extend(slices(pieces, 0..at));
         continues && at > 0
     }
 
@@ -73,7 +74,7 @@ impl Scanned {
         let Some((first, last)) = acquired.first().zip(acquired.last()) else { return Vec::new() };
         let from = self.batches.partition_point(|batch| batch.last < first.first);
         let to = self.batches.partition_point(|batch| batch.first <= last.last);
-        slice(&self.pieces, self.position_of(from)..self.position_of(to)).collect()
+        slices(&self.pieces, self.position_of(from)..self.position_of(to)).collect()
     }
 }
 
@@ -82,15 +83,5 @@ fn head_at(pieces: &[SharedBytes], at: usize) -> [u8; HEAD_BYTES] {
     pieces[0][at..].first_chunk().copied().unwrap_or_else(|| {
         let mut bytes = pieces[0][at..].iter().chain(pieces[1..].iter().flat_map(|one| one.iter()));
         std::array::from_fn(|_| *bytes.next().expect("the caller has checked the length"))
-    })
-}
-
-fn slice(pieces: &[SharedBytes], range: Range<usize>) -> impl Iterator<Item = SharedBytes> {
-    let mut end = 0;
-    pieces.iter().filter_map(move |piece| {
-        let start = end;
-        end += piece.len();
-        let (from, to) = (range.start.max(start), range.end.min(end));
-        (from < to).then(|| piece.slice(from - start..to - start))
     })
 }
