@@ -72,6 +72,18 @@ async fn receive(socket: &Socket) -> std::io::Result<Vec<u8>> {
     socket.receive(&mut buffer, 0).await.map(|_| buffer.bytes().to_vec())
 }
 
+/// Receives until the peer has closed the connection. One receive may return only a part of several
+/// writes, because TCP's congestion window holds the others back, even on loopback.
+async fn receive_to_end(socket: &Socket) -> Vec<u8> {
+    let mut all = Vec::new();
+    while let bytes = receive(socket).await.unwrap()
+        && !bytes.is_empty()
+    {
+        all.extend(bytes);
+    }
+    all
+}
+
 /// Receives bytes that `act` causes only after the receive has started to wait.
 async fn receive_after(socket: &Socket, act: impl FnOnce()) -> std::io::Result<Vec<u8>> {
     let later = async {
@@ -181,7 +193,7 @@ fn a_socket_that_moved_to_another_event_loop_stops_waking_the_first_and_can_move
     });
     assert!(waits < 10, "the first event loop was woken {waits} times");
     writer.join().unwrap();
-    assert_eq!(run(&second, receive(&socket)).unwrap(), [b'y'; 100]);
+    assert_eq!(run(&second, receive_to_end(&socket)), [b'y'; 100]);
 }
 
 /// The bytes of nearly all of a file of 24 MB, and their range.
