@@ -21,12 +21,12 @@ use runtime::fs::TemporaryDir;
 use runtime::random::Random;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::io::{Seek, SeekFrom, Write};
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
-use testkit::{Broker, Command, try_eventually, unavailable};
+use testkit::{Broker, Command, Process, try_eventually, unavailable};
 use wire::messages::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
 };
@@ -209,6 +209,10 @@ impl Drop for Mounted {
         let is_unmounted = try_eventually("the unmount succeeds", unmount).is_ok();
         let (at, mkfs) = (self.0.display(), self.1.mkfs);
         assert!(is_unmounted || std::thread::panicking(), "cannot unmount {at} ({mkfs})");
+        // A mount namespace that another test has created meanwhile holds a copy of the mount. The
+        // next mount of the image would then share the old file system and its cached metadata.
+        // Removing the mount point ends all copies.
+        let _ = std::fs::remove_dir(&self.0);
     }
 }
 
@@ -380,6 +384,28 @@ impl Disk {
         drop(CacheSetting::set(&mounted, WriteCache::WriteBack));
         Self { mounted, session, device, dir }
     }
+}
+
+#[test]
+#[ignore = "needs root, unshare and mkfs.ext4: cargo xtask check"]
+fn rewritten_image_is_read_again_although_another_namespace_has_copied_its_mount() {
+    let dir = temporary();
+    let image = dir.path().join("crash.img");
+    let mount_empty = || {
+        std::fs::File::create(&image).unwrap().set_len(16 << 20).unwrap();
+        require(Command::new(EXT4.mkfs).args(["-q", "-F", "-F"]).arg(&image));
+        Mounted::new(&EXT4, &image, dir.path().join("crash"))
+            .unwrap_or_else(|| unavailable("loop devices cannot be mounted here"))
+    };
+    let first = mount_empty();
+    std::fs::write(first.0.join("stale"), "").unwrap();
+    require(Command::new("unshare").args(["--mount", "true"]));
+    let mut holder = Command::new("unshare");
+    holder.args(["--mount", "sh", "-c", "echo; exec cat"]);
+    let mut holder = Process::spawn(holder.stdin(Stdio::piped()).stdout(Stdio::piped())).unwrap();
+    holder.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+    drop(first);
+    assert!(!mount_empty().0.join("stale").exists());
 }
 
 #[test]
