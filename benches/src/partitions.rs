@@ -7,12 +7,17 @@ use std::ops::Range;
 use testkit::eventually;
 use wire::fetch::{self, FetchLimits, FetchPosition, Fetched};
 use wire::header::read_response_header;
+use wire::messages::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+};
 use wire::{ApiKey, produce};
 
 /// All loads share one topic, because the cost of a lookup among several depends on their random IDs.
 pub const TOPIC: &str = "t";
 /// The bytes at the start of a batch that the broker overwrites with its offset and leader epoch.
 const ASSIGNED_BYTES: usize = 16;
+/// The timestamp with which ListOffsets requests the end of a partition.
+const LATEST_TIMESTAMP: i64 = -1;
 
 /// Partitions that all hold the same batch, the same number of times.
 pub struct Partitions {
@@ -31,15 +36,20 @@ impl Partitions {
         Self { indexes, batch, records_per_batch: records.into(), end_offset: 0, fetch_offset: 0 }
     }
 
-    /// Waits until the broker leads the partitions.
+    /// Waits until the broker leads the partitions. A fetch would not show that, because a follower
+    /// serves consumers too.
     pub fn wait_for_leader(&self, client: &mut Client) {
+        let partitions = self.indexes.clone().map(|partition_index| ListOffsetsPartition {
+            partition_index,
+            timestamp: LATEST_TIMESTAMP,
+            ..Default::default()
+        });
+        let topic = ListOffsetsTopic { name: TOPIC.to_owned(), partitions: partitions.collect() };
+        let request =
+            ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
         eventually("the broker leads the partitions", || {
-            let mut has_error = false;
-            let limits = FetchLimits { max_wait_ms: 0, ..FETCH_LIMITS };
-            self.request(client, 0, limits, |fetched| {
-                has_error |= fetched.error != ErrorCode::None
-            });
-            !has_error
+            let response: ListOffsetsResponse = client.ask(&request, 7);
+            response.topics[0].partitions.iter().all(|partition| partition.error_code == 0)
         });
     }
 
