@@ -82,5 +82,6 @@ mod tiered_compaction;
 mod tiering;
 mod tiering_operators;
 mod transactions;
+mod upload_buffers;
 mod write_rule;
 mod zero_copy;
