@@ -68,11 +68,16 @@ impl Downloads {
             |limit: Duration| format!("an upload and its download took longer than {limit:?}");
         let download = async {
             let bucket = shard.remote.transit_bucket().map_err(|failure| failure.to_string())?;
-            download(self.bucket.insert(bucket), reference).await
+            download(self.bucket.insert(bucket), &reference.extents).await
         };
         let downloaded = timer::before(Some(deadline), download).await;
         let downloaded = downloaded.unwrap_or_else(|| Err(too_slow(limits.round_trip)));
         let took = uploaded + Duration::from_nanos(clock::now().since(started));
+        // The follower's own work says nothing about the store, so it has no time limit.
+        let downloaded = match downloaded {
+            Ok(pieces) => verify_and_join(pieces, reference).await,
+            Err(why) => Err(why),
+        };
         // A slow response is still used. If a smaller one cannot help, the next ones do not wait for
         // the store.
         let is_slow = took > limits.upload && !self.window.can_shrink();
@@ -104,10 +109,7 @@ fn ranges(extent: &Extent) -> impl Iterator<Item = (&str, u64, usize)> {
         .map(move |index| (&*extent.key, start(index), (start(index + 1) - start(index)) as usize))
 }
 
-async fn download(
-    bucket: &Bucket,
-    Reference { checksum, extents, .. }: &Reference,
-) -> Result<SharedBytes, String> {
+async fn download(bucket: &Bucket, extents: &[Extent]) -> Result<Vec<SharedBytes>, String> {
     let bytes: usize = extents.iter().map(|extent| extent.bytes as usize).sum();
     if !(SIZE_BYTES..=FRAME_BYTES_MAX).contains(&bytes) {
         return Err(format!("the leader refers to a response of {bytes} bytes"));
@@ -123,13 +125,21 @@ async fn download(
     for parts in results.take().into_iter().flatten() {
         pieces.extend(parts.map_err(|error| error.to_string())?);
     }
+    Ok(pieces)
+}
+
+async fn verify_and_join(
+    pieces: Vec<SharedBytes>,
+    Reference { checksum, extents, .. }: &Reference,
+) -> Result<SharedBytes, String> {
+    let bytes = pieces.iter().map(|piece| piece.len()).sum();
     if object_store::crc32c_of_pieces(&pieces).await != *checksum {
         return Err(format!("{} is corrupt, or is not the leader's object", extents[0].key));
     }
     if let [whole] = &pieces[..] {
         return Ok(whole.clone());
     }
-    let mut whole = ChunkWriter::with_capacity(bytes);
+    let mut whole = ChunkWriter::to_fill(bytes);
     // Each piece is freed once it is copied, so that the response is not in memory twice.
     for piece in pieces {
         whole.append(&piece);
