@@ -6,6 +6,8 @@
 
 mod disk;
 mod shared;
+#[cfg(test)]
+mod tests;
 mod threshold;
 mod window;
 

@@ -9,8 +9,11 @@ use super::window::Window;
 use model::write_rule::{Flush, JOURNALED_BYTES_MAX, Need, Threshold, journaled_share};
 use std::collections::VecDeque;
 
-/// The number of recent flushes from whose sizes the policy finds the threshold for a share.
+/// The policy finds the threshold for a share from the sizes of recent flushes. With many partitions,
+/// the sizes rise and fall in rounds, so the sample covers several windows within these bounds.
+const SAMPLED_WINDOWS: usize = 4;
 pub(super) const SAMPLED_FLUSHES: usize = 256;
+const SAMPLED_FLUSHES_MAX: usize = 1024;
 /// A share that is this near to none or to all counts as that. A few flushes that take the other way
 /// gain little, but delay the others.
 const NEGLIGIBLE_SHARE: f64 = 0.08;
@@ -43,7 +46,7 @@ const QUEUE_BYTES_MIN: f64 = 200.0 * 1024.0;
 const SPELL_NS: f64 = 200e6;
 /// In a deep queue, the journal takes the flushes that fill this part of the bandwidth. Each window
 /// moves the share by this multiple of the difference.
-const FULL_BANDWIDTH: f64 = 0.92;
+const FULL_BANDWIDTH: f64 = 0.95;
 const STEP_PER_BANDWIDTH: f64 = 0.9;
 /// The weight of the last window in the estimates.
 const SMOOTHING: f64 = 0.3;
@@ -90,9 +93,9 @@ pub(super) struct ThresholdControl {
     pub(super) costs: Costs,
     /// The mean of the bytes of bandwidth that each byte of the direct flushes has cost.
     direct_cost: Option<f64>,
-    /// The sizes of recent flushes that could take either way.
+    /// The sizes of recent flushes that could take either way, and the number in the current window.
     sizes: VecDeque<u32>,
-    has_new_sizes: bool,
+    new_sizes: usize,
     /// By how much the recent time with a queue exceeds that without one.
     queued_ns: f64,
     /// The bytes per nanosecond that the saturated disk writes if the journal takes all flushes.
@@ -130,27 +133,32 @@ impl ThresholdControl {
 
     /// Samples the size of a flush that could take either way.
     pub(super) fn on_flush(&mut self, bytes: u32) {
-        if self.sizes.len() == SAMPLED_FLUSHES {
+        self.sizes.reserve(SAMPLED_FLUSHES_MAX - self.sizes.len());
+        if self.sizes.len() == SAMPLED_FLUSHES_MAX {
             self.sizes.pop_front();
         }
         self.sizes.push_back(bytes);
-        self.has_new_sizes = true;
+        self.new_sizes += 1;
+    }
+
+    /// Drops the oldest sizes at the end of a window. Returns whether the window has added any.
+    fn trim_sizes(&mut self) -> bool {
+        let added = std::mem::take(&mut self.new_sizes);
+        let kept = (SAMPLED_WINDOWS * added).max(SAMPLED_FLUSHES);
+        self.sizes.drain(..self.sizes.len().saturating_sub(kept));
+        added > 0
     }
 
     /// Takes the next window into account. Returns true if the share has jumped.
     pub(super) fn on_window(&mut self, window: &Window, disk: &DiskState) -> bool {
-        let has_choice = std::mem::take(&mut self.has_new_sizes) && window.is_busy();
+        let has_choice = self.trim_sizes() && window.is_busy();
         let has_queue = self.has_lasting_queue(window, disk);
         self.estimate_bandwidth(window, has_queue);
         let probe = self.probe.take();
-        // A probe of a deep queue takes seconds, and still is inexact. But such a disk overlaps its
-        // writes, so the bandwidth that it leaves unused shows whether it lacks operations.
         if let Some(bandwidth) = self.bandwidth
             && has_choice
             && has_queue
-            && window.is_deep()
-            && disk.slow_flush_ns.is_none()
-            && probe.map_or(self.waited < INTERVAL_MAX, |probe| probe.shift < 0.0)
+            && self.follows_bandwidth(window, bandwidth, probe, disk)
         {
             self.fill_bandwidth(window, bandwidth, self.threshold(disk));
             return false;
@@ -181,6 +189,27 @@ impl ThresholdControl {
         self.probe = Some(Probe { shift, before, threshold, had_queue: has_queue });
         self.move_to(share + shift);
         true
+    }
+
+    /// A probe of a deep queue takes seconds, and still is inexact. But such a disk overlaps its
+    /// writes, so the bandwidth that it leaves unused shows whether it lacks operations.
+    fn follows_bandwidth(
+        &self,
+        window: &Window,
+        bandwidth: f64,
+        probe: Option<Probe>,
+        disk: &DiskState,
+    ) -> bool {
+        let beats_journal = 2.0 * window.throughput() > bandwidth;
+        window.is_deep()
+            && match probe {
+                // A probe that has lost must end as one, or the next would follow at once.
+                Some(probe) => probe.shift < 0.0 && beats_journal,
+                // A disk that was overloaded from its first write on may only seem to flush slowly.
+                None => {
+                    self.waited < INTERVAL_MAX && (disk.slow_flush_ns.is_none() || beats_journal)
+                }
+            }
     }
 
     /// Whether writes queue in a way that another threshold may change.
@@ -266,6 +295,11 @@ impl ThresholdControl {
             let cost = if has_queue || had_queue { cost } else { cost.max(UNQUEUED_COST) };
             self.estimate_costs(&before, cost);
             gain = moved * (1.0 - cost) / 2.0 / before.throughput() - GAIN_MIN;
+        } else if has_queue
+            && (before.direct_share() - probed.direct_share()) * shift.signum() > NEGLIGIBLE_SHARE
+        {
+            // A disk without spare operations completes as many direct flushes at any share.
+            gain = probed.throughput() / before.throughput() - 1.0 - GAIN_MIN;
         }
         let step = (STEP_PER_GAIN * gain.abs()).min(STEP_PER_SHIFT * shift.abs());
         let step = step * shift.signum() * if gain > 0.0 { 1.0 } else { -STEP_BACK };

@@ -156,6 +156,11 @@ impl Window {
         self.direct_rate.over(self.elapsed_ns)
     }
 
+    /// The part of the throughput that went directly to a segment.
+    pub(super) fn direct_share(&self) -> f64 {
+        self.direct_rate() / self.throughput()
+    }
+
     /// The bytes of records per nanosecond that this bandwidth sustains. A journaled byte is written
     /// twice, but its second write may fall into a later window, so the records alone would mislead.
     pub(super) fn throughput(&self) -> f64 {

@@ -1,8 +1,9 @@
 //! Runs a few seeds of the disk simulation, and fixed loads on a cloud volume and a consumer SSD.
 
 use model::write_rule::Threshold;
+use runtime::random::Random;
 use runtime::simulated::Speed;
-use sim::disk_simulation::{Broker, FIXED, Load, Measured, Outcome, measure, run};
+use sim::disk_simulation::{Broker, FIXED, Load, Measured, Outcome, any_case, measure, run};
 use storage::write_policy::Limit;
 use testkit::seeds::{run_distribution, run_seeds};
 
@@ -29,6 +30,14 @@ const README: Load =
     Load { partitions: 12, batch_bytes: 16_000, batches: 4, in_flight: 30, bytes_per_s: 102e6 };
 const KEYED: Load =
     Load { partitions: 64, batch_bytes: 1_000, batches: 50, in_flight: 100, bytes_per_s: 20e6 };
+/// Requests with a batch for each of many partitions, which fill a deep queue.
+const WIDE: Load = Load {
+    partitions: 288,
+    batch_bytes: 3_000,
+    batches: 288,
+    in_flight: 10,
+    bytes_per_s: f64::INFINITY,
+};
 
 fn on(speed: Speed, load: Load, broker: Broker, mib: usize) -> Measured {
     measure(broker, &[(speed, load)], mib << 20)[0]
@@ -207,14 +216,55 @@ fn full_journal_slows_producers_down_without_costing_more_operations() {
 
 #[test]
 fn many_keyed_partitions_use_the_bandwidth_and_the_operations_at_once() {
-    let bytes_per_s = f64::INFINITY;
-    let load =
-        Load { partitions: 288, batch_bytes: 3_000, batches: 288, in_flight: 10, bytes_per_s };
     let [journal, segment, policy] = [Some(FIXED[0]), Some(FIXED[1]), None]
-        .map(|pinned| on(GP3, load, Broker { pinned, ..Broker::default() }, 600));
+        .map(|pinned| on(GP3, WIDE, Broker { pinned, ..Broker::default() }, 600));
     let better = journal.bytes_per_s.max(segment.bytes_per_s);
     assert!(policy.bytes_per_s > 1.05 * better, "{policy:?} {journal:?} {segment:?}");
     assert!((0.2..0.9).contains(&policy.report.journaled_share), "{policy:?}");
+}
+
+/// The policy's throughput with a deep queue, in percent of that with the best of these thresholds.
+fn deep_percent(speed: Speed, load: Load, fixed: &[Threshold]) -> u32 {
+    let with = |pinned| on(speed, load, Broker { pinned, ..Broker::default() }, 1_500).bytes_per_s;
+    (100.0 * with(None) / fixed.iter().map(|it| with(Some(*it))).fold(0.0, f64::max)) as u32
+}
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn deep_queue_returns_to_the_journal_on_a_disk_with_few_operations() {
+    for (iops, bytes_per_s, batch_bytes) in [(700, 150_000_000, 10_000), (600, 350_000_000, 3_000)]
+    {
+        let speed = Speed { latency_ns: 150_000, iops, bytes_per_s, jitter_percent: 20, ..GP3 };
+        let percent = deep_percent(speed, Load { batch_bytes, ..WIDE }, &FIXED[..1]);
+        assert!(percent >= FIFTH_PERCENT, "{percent}% with {speed:?}");
+    }
+}
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn deep_queue_stays_direct_although_its_flush_sizes_vary_in_rounds() {
+    let speed = Speed {
+        latency_ns: 2_113_380,
+        iops: 24_376,
+        bytes_per_s: 57_622_243,
+        burst_ns: 168_215_423,
+        jitter_percent: 33,
+        ..GP3
+    };
+    let load = Load { batch_bytes: 30_000, in_flight: 5, ..WIDE };
+    let percent = deep_percent(speed, load, &FIXED[1..]);
+    assert!(percent >= FIFTH_PERCENT, "{percent}%");
+}
+
+#[test]
+#[ignore = "a distribution: cargo xtask check --long --parts models"]
+fn policy_is_near_the_better_fixed_choice_for_most_disks_with_a_deep_queue() {
+    run_distribution(40, 0.2, |seed| {
+        let (_, [(speed, _), _]) = any_case(&mut Random::new(seed));
+        let (batch_bytes, in_flight) = [(3_000, 10), (10_000, 10), (30_000, 5)][seed as usize % 3];
+        let percent = deep_percent(speed, Load { batch_bytes, in_flight, ..WIDE }, &FIXED);
+        (percent < FIFTH_PERCENT).then(|| format!("{percent}% with {speed:?}"))
+    });
 }
 
 #[test]
