@@ -20,6 +20,9 @@ const NEGLIGIBLE_SHARE: f64 = 0.08;
 /// The part of the flushes that a probe shifts if all take one way, and if both ways are in use.
 const PROBE_SHARE: f64 = 0.5;
 const MIXED_PROBE_SHARE: f64 = 0.3;
+/// A probe that has shifted no records yet lasts for at most this number of further windows. The
+/// flushes that preceded it may still fill the queue, or the sampled sizes may have been outdated.
+const PROBE_EXTENSIONS: u32 = 3;
 /// A probe must gain this part of the throughput, because a smaller gain may be noise.
 const GAIN_MIN: f64 = 0.02;
 /// After this gain, the next probe goes the same way. Otherwise it goes the other way.
@@ -48,6 +51,8 @@ const SPELL_NS: f64 = 200e6;
 /// moves the share by this multiple of the difference.
 const FULL_BANDWIDTH: f64 = 0.95;
 const STEP_PER_BANDWIDTH: f64 = 0.9;
+/// A disk has operations to spare below this part of the rate that it has reached in a deep queue.
+const SPARE_OPERATIONS: f64 = 0.65;
 /// The weight of the last window in the estimates.
 const SMOOTHING: f64 = 0.3;
 /// The lead with which direct flushes start. They need a few slow windows to fall behind.
@@ -83,6 +88,15 @@ struct Probe {
     before: Window,
     threshold: Threshold,
     had_queue: bool,
+    extensions: u32,
+}
+
+impl Probe {
+    /// Whether the share of the direct flushes in this window has moved as intended.
+    fn has_shifted(&self, probed: &Window) -> bool {
+        (self.before.direct_share() - probed.direct_share()) * self.shift.signum()
+            > NEGLIGIBLE_SHARE
+    }
 }
 
 /// The threshold of one log directory, and the estimates from which it follows.
@@ -100,6 +114,8 @@ pub(super) struct ThresholdControl {
     queued_ns: f64,
     /// The bytes per nanosecond that the saturated disk writes if the journal takes all flushes.
     bandwidth: Option<f64>,
+    /// The most writes per nanosecond in a deep queue since the journal alone was last faster.
+    operations: f64,
     /// By which part the recent throughput exceeds that of the journal alone.
     lead: f64,
     probe: Option<Probe>,
@@ -164,8 +180,7 @@ impl ThresholdControl {
             return false;
         }
         if let Some(probe) = probe {
-            self.end_probe(probe, window, has_queue);
-            return true;
+            return self.continue_probe(probe, window, has_queue);
         }
         self.relax(window, has_queue, default_of(disk).bytes());
         let change = window.throughput() / *self.throughput.get_or_insert(window.throughput());
@@ -186,7 +201,7 @@ impl ThresholdControl {
         }
         self.waited += 1.0;
         let Some(shift) = self.due_shift(share, has_queue, disk) else { return false };
-        self.probe = Some(Probe { shift, before, threshold, had_queue: has_queue });
+        self.probe = Some(Probe { shift, before, threshold, had_queue: has_queue, extensions: 0 });
         self.move_to(share + shift);
         true
     }
@@ -200,16 +215,12 @@ impl ThresholdControl {
         probe: Option<Probe>,
         disk: &DiskState,
     ) -> bool {
-        let beats_journal = 2.0 * window.throughput() > bandwidth;
-        window.is_deep()
-            && match probe {
-                // A probe that has lost must end as one, or the next would follow at once.
-                Some(probe) => probe.shift < 0.0 && beats_journal,
-                // A disk that was overloaded from its first write on may only seem to flush slowly.
-                None => {
-                    self.waited < INTERVAL_MAX && (disk.slow_flush_ns.is_none() || beats_journal)
-                }
-            }
+        let has_lost = 2.0 * window.throughput() < (1.0 - LEAD_MAX) * bandwidth;
+        // A disk that was overloaded from its first write on may only seem to flush slowly.
+        let overlaps = disk.slow_flush_ns.is_none() || self.lead > 0.0;
+        // A probe that has clearly lost must end as one, or the next would follow at once.
+        let may_stay = |probe: Probe| probe.shift < 0.0 && !has_lost;
+        window.is_deep() && overlaps && probe.map_or(self.waited < INTERVAL_MAX, may_stay)
     }
 
     /// Whether writes queue in a way that another threshold may change.
@@ -243,6 +254,10 @@ impl ThresholdControl {
     /// Gives the journal the share at which the disk's bandwidth is just used up.
     fn fill_bandwidth(&mut self, window: &Window, bandwidth: f64, threshold: Threshold) {
         let unused = FULL_BANDWIDTH - window.padded_bandwidth() / bandwidth;
+        // Burst credit can inflate the estimate of the bandwidth, but spare operations show that.
+        let operations = window.writes / window.elapsed_ns;
+        self.operations = operations.max(if self.lead > 0.0 { self.operations } else { 0.0 });
+        let unused = unused.min(operations / self.operations - SPARE_OPERATIONS);
         self.move_to(self.share_at(threshold) + STEP_PER_BANDWIDTH * unused);
         if window.direct_rate() > 0.0 {
             self.estimate_costs(window, (bandwidth - window.bandwidth()) / window.direct_rate());
@@ -285,8 +300,19 @@ impl ThresholdControl {
         (self.waited >= self.interval).then_some(shift)
     }
 
+    /// Extends or ends a probe after one of its windows. Returns whether it has ended.
+    fn continue_probe(&mut self, probe: Probe, window: &Window, has_queue: bool) -> bool {
+        if has_queue && !probe.has_shifted(window) && probe.extensions < PROBE_EXTENSIONS {
+            self.move_to(self.share_at(probe.threshold) + probe.shift);
+            self.probe = Some(Probe { extensions: probe.extensions + 1, ..probe });
+            return false;
+        }
+        self.end_probe(probe, window, has_queue);
+        true
+    }
+
     fn end_probe(&mut self, probe: Probe, probed: &Window, has_queue: bool) {
-        let Probe { shift, before, threshold, had_queue } = probe;
+        let Probe { shift, before, threshold, had_queue, .. } = probe;
         let moved = probed.direct_rate() - before.direct_rate();
         // The share stays if the probe has moved no records, for instance because the load changed.
         let mut gain = 0.0;
@@ -295,9 +321,7 @@ impl ThresholdControl {
             let cost = if has_queue || had_queue { cost } else { cost.max(UNQUEUED_COST) };
             self.estimate_costs(&before, cost);
             gain = moved * (1.0 - cost) / 2.0 / before.throughput() - GAIN_MIN;
-        } else if has_queue
-            && (before.direct_share() - probed.direct_share()) * shift.signum() > NEGLIGIBLE_SHARE
-        {
+        } else if has_queue && probe.has_shifted(probed) {
             // A disk without spare operations completes as many direct flushes at any share.
             gain = probed.throughput() / before.throughput() - 1.0 - GAIN_MIN;
         }
