@@ -42,6 +42,8 @@ def run_main_job(command, shown):
     assert done.returncode in (0, EXIT_INVALID_RUN), done.stdout + done.stderr
     assert shown, "the README does not show the output of its main job"
     expected, printed = shape(shown), shape(done.stdout)
+    if done.returncode == EXIT_INVALID_RUN:
+        printed = re.sub(r"(?m)^(limit|next): .*\n", "", printed)
     if "warm-up:" not in shown:
         expected += shape("warm-up: 0 s\n")
     end = printed.splitlines(keepends=True)[-len(expected.splitlines()) :]
