@@ -43,7 +43,8 @@ def run_main_job(command, shown):
     assert shown, "the README does not show the output of its main job"
     expected, printed = shape(shown), shape(done.stdout)
     if done.returncode == EXIT_INVALID_RUN:
-        printed = re.sub(r"(?m)^(limit|next): .*\n", "", printed)
+        # A slow run ends with its limit and the next command, in this order.
+        printed = re.sub(r"(?m)^limit: .+\nnext: loadgen .+\n\Z", "", printed)
     if "warm-up:" not in shown:
         expected += shape("warm-up: 0 s\n")
     end = printed.splitlines(keepends=True)[-len(expected.splitlines()) :]
