@@ -1,6 +1,6 @@
 //! Moves the threshold of the rule to the size at which both ways to flush cost the disk the same.
 //!
-//! While writes queue, the policy now and then shifts a part of the flushes for one window. This
+//! While writes queue, the policy now and then shifts a part of the flushes for a short time. This
 //! probe shows how much bandwidth the disk gives up for a direct flush. If that is less than the
 //! flush's bytes, which the journal would write again, the threshold falls. Otherwise it rises.
 
@@ -80,7 +80,7 @@ pub struct Costs {
     pub direct_flush_ns: f64,
 }
 
-/// A shift of the journal's share for one window.
+/// A shift of the journal's share, which usually lasts for one window.
 #[derive(Clone, Copy, Debug)]
 struct Probe {
     shift: f64,
