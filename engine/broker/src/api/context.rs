@@ -3,18 +3,19 @@
 //! Handlers use these views instead of the shard, so they need not know which shard owns what.
 
 use crate::api::authorizer::Authorizer;
+use crate::api::record_deletion::{self, Deletion};
 use crate::cluster::forward;
 use crate::cluster::{node_probe, peers};
 use crate::coordinators::groups::{self, partition_for_group};
 use crate::coordinators::share_coordinator;
-use crate::coordinators::state_log::{self, StepContext, partition_for};
-use crate::coordinators::transactions::{self, Target, TransactionLog};
+use crate::coordinators::state_log::{self, CoordinatorKey, Machine, StepContext, partition_for};
+use crate::coordinators::transactions::{self, MarkerWrite, Target, TransactionLog};
 use crate::metadata::{standalone_controller, topics};
 use crate::network::request::{Request, ResponseTo};
 use crate::partitions::hosted_partition::{HostedPartition, MarkerOrigin};
 use crate::remote_storage::lookup;
-use crate::remote_storage::{awaited_upload, purged_input};
 use crate::replication::log_dir_mover;
+use crate::shard::lists::{CONCURRENT_READS, in_groups, unless_failed};
 use crate::shard::moves::ReplicaUsage;
 use crate::shard::node::Node;
 use crate::shard::response::{self, Outcome};
@@ -34,14 +35,12 @@ use metadata::changes::{NewTopic, Refusal};
 use metadata::effective_config::SettingValues;
 use metadata::group_settings::ShareRules;
 use metadata::image::MetadataImage;
-use model::{
-    ErrorCode, Marker, Offset, PartitionIndex, Producer, ProducerId, TopicId, TopicPartition,
-};
+use model::{ErrorCode, Marker, Offset, Producer, ProducerId, TopicId, TopicPartition};
 use remote_storage::failure::Failure;
-use runtime::budget::Budget;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
 use share_partition::ShareCounts;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,6 +50,10 @@ use wire::messages::{
     CreatableTopic, Message, NodeConnection, ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse,
 };
+
+/// The elements of a request's list, or their results, in the order of the request. An element that
+/// has failed keeps its error through all later steps.
+pub(crate) type Elements<T> = Vec<Result<T, ErrorCode>>;
 
 /// A handler's access to topic metadata and topic changes.
 #[derive(Clone, Copy)]
@@ -160,125 +163,55 @@ impl<'a> Partitions<'a> {
         &self.0.node
     }
 
-    /// Runs `body` on the shard that owns a partition. `body` also gets that shard's decompression
-    /// budget.
-    ///
-    /// # Errors
-    /// The partition is not served here, or `body` fails.
-    pub(crate) async fn at<T: Send + 'static, F>(
+    /// Runs `look_up` for each element on the shard that owns its partition.
+    pub(crate) async fn look_up_each<I: Send + 'static, T: Send + 'static>(
         self,
-        id: TopicPartition,
-        body: impl FnOnce(Rc<HostedPartition>, Rc<Budget>) -> F + Send + 'static,
-    ) -> Result<T, ErrorCode>
-    where
-        F: Future<Output = Result<T, ErrorCode>> + 'static,
-    {
-        let on_owner = move |owner: Rc<Shard>| async move {
-            let hosted = owner.hosted(id).ok_or_else(|| owner.unavailable_error(id))?;
-            body(hosted, Rc::clone(&owner.budgets.decompression)).await
-        };
-        self.0.call_owner(id, on_owner).await
+        elements: Elements<(TopicPartition, I)>,
+        look_up: impl AsyncFn(Owner<'_>, TopicPartition, I) -> Result<T, ErrorCode>
+        + Clone
+        + Send
+        + 'static,
+    ) -> Elements<T> {
+        let work = async move |owner: &Rc<Shard>, id, it| look_up(Owner(owner), id, it).await;
+        unless_failed(elements, async |all| self.0.call_each(all, CONCURRENT_READS, work).await)
+            .await
     }
 
-    /// Runs `body` on the shard that owns a partition, as `at` does. `body` also gets access to the
-    /// partition's records in the bucket.
-    pub(crate) async fn at_owner<T: Send + 'static, F>(
+    /// Gets the high watermarks of partitions from their leaders, which may be other brokers.
+    pub(crate) async fn high_watermarks(
         self,
-        id: TopicPartition,
-        body: impl FnOnce(Tiers, Rc<HostedPartition>) -> F + Send + 'static,
-    ) -> Result<T, ErrorCode>
-    where
-        F: Future<Output = T> + 'static,
-    {
-        let on_owner = move |owner: Rc<Shard>| async move {
-            let hosted = owner.hosted(id).ok_or_else(|| owner.unavailable_error(id))?;
-            Ok(body(Tiers(owner), hosted).await)
+        ids: BTreeSet<TopicPartition>,
+    ) -> BTreeMap<TopicPartition, Result<i64, ErrorCode>> {
+        let here = async |owner: Owner<'_>, id, ()| {
+            Ok(owner.leader(id)?.leader.borrow().high_watermark().0)
         };
-        self.0.call_owner(id, on_owner).await
-    }
-
-    /// Inspects a local replica, which may be a follower.
-    ///
-    /// # Errors
-    /// This broker has no open replica of the partition.
-    pub(crate) async fn inspect_replica<T: Send + 'static>(
-        self,
-        id: TopicPartition,
-        look: fn(&HostedPartition) -> T,
-    ) -> Result<T, ErrorCode> {
-        let on_owner = async move |owner: Rc<Shard>| {
-            owner.replica(id).map(|hosted| look(&hosted)).ok_or_else(|| owner.unavailable_error(id))
+        let of_leader = async |leader, ids: Vec<TopicPartition>| match leader {
+            Some(broker) => peers::high_watermarks_of(self.0, broker, &ids).await,
+            None => self.look_up_each(ids.into_iter().map(|id| Ok((id, ()))).collect(), here).await,
         };
-        self.0.call_owner(id, on_owner).await
+        let leader_of = |id: &TopicPartition| peers::remote_leader(self.0, *id);
+        let ends = in_groups(ids.iter().copied().collect(), usize::MAX, leader_of, of_leader).await;
+        ids.into_iter().zip(ends).collect()
     }
 
-    /// Gets a partition's high watermark from its leader, which may be another broker.
-    ///
-    /// # Errors
-    /// The leader is unavailable.
-    pub(crate) async fn high_watermark(self, id: TopicPartition) -> Result<i64, ErrorCode> {
-        match peers::remote_leader(self.0, id) {
-            Some(broker) => peers::high_watermark_of(self.0, broker, id).await,
-            None => {
-                let end = |hosted: Rc<HostedPartition>, _| async move {
-                    Ok(hosted.leader.borrow().high_watermark().0)
-                };
-                self.at(id, end).await
-            }
-        }
-    }
-
-    /// Runs `HostedPartition::delete_records` on the leader, and wakes the followers. Returns the
-    /// deleted offsets, which end at the new log start offset.
+    /// See `record_deletion::delete`.
     pub(crate) async fn delete_records(
         self,
-        id: TopicPartition,
-        offset: Option<Offset>,
-    ) -> Result<std::ops::Range<Offset>, ErrorCode> {
-        let on_owner = move |owner: Rc<Shard>| async move {
-            let hosted = owner.hosted(id).ok_or_else(|| owner.unavailable_error(id))?;
-            hosted.check_writable()?;
-            let before = hosted.log_start();
-            let start = hosted.delete_records(offset).await?;
-            hosted.wake_followers(&*owner);
-            hosted.notify_consumers(&*owner);
-            Ok(before..start)
-        };
-        self.0.call_owner(id, on_owner).await
+        deletions: Elements<(TopicPartition, Deletion)>,
+    ) -> Elements<std::ops::Range<Offset>> {
+        let delete = async |all| self.0.call_owners(all, record_deletion::delete).await;
+        unless_failed(deletions, delete).await
     }
 
-    /// Starts uploading a tiered partition's records below `offset`, which are about to be deleted,
-    /// if a restore may need them. Waits for the upload until the time `until`.
-    pub(crate) async fn upload_below(
-        self,
-        id: TopicPartition,
-        offset: Option<Offset>,
-        until: Nanos,
-    ) {
-        let on_owner = async move |owner: Rc<Shard>| {
-            if let Some(hosted) = owner.hosted(id) {
-                awaited_upload::upload_below(&owner, &hosted, offset, until).await;
-            }
-        };
-        if purged_input::is_kept(self.0, id) {
-            self.0.call_owner(id, on_owner).await;
-        }
-    }
-
-    /// Waits until all ISR members have deleted the records below `start`, so that the next leader
-    /// cannot serve them again.
+    /// Waits until the ISR of each partition has deleted the records below its new log start
+    /// offset, so that the next leader cannot serve them again.
     pub(crate) async fn until_deleted(
         self,
-        id: TopicPartition,
-        start: Offset,
+        starts: Elements<(TopicPartition, Offset)>,
         until: Nanos,
-    ) -> Result<(), ErrorCode> {
-        let on_owner = async move |owner: Rc<Shard>| {
-            while !owner
-                .hosted(id)
-                .ok_or_else(|| owner.unavailable_error(id))?
-                .isr_has_deleted_below(start)
-            {
+    ) -> Elements<()> {
+        let wait = async move |owner: Owner<'_>, id, start| {
+            while !owner.leader(id)?.isr_has_deleted_below(start) {
                 if clock::now() >= until {
                     return Err(ErrorCode::RequestTimedOut);
                 }
@@ -286,7 +219,7 @@ impl<'a> Partitions<'a> {
             }
             Ok(())
         };
-        self.0.call_owner(id, on_owner).await
+        self.look_up_each(starts, wait).await
     }
 
     /// The outcomes of new connections to the other nodes.
@@ -364,38 +297,57 @@ impl<'a> Partitions<'a> {
         Vec::from_iter(describe(true).into_iter().chain(others)).join("; ")
     }
 
-    /// Queues a move of the local replica to the log directory with the index `dir`. See
+    /// Queues moves of local replicas, each to the log directory with its index. See
     /// `log_dir_mover::request_move`.
-    pub(crate) async fn move_to_log_dir(
+    pub(crate) async fn move_to_log_dirs(
         self,
-        id: TopicPartition,
-        dir: usize,
-    ) -> Result<(), ErrorCode> {
-        self.0.call_owner(id, async move |owner| log_dir_mover::request_move(&owner, id, dir)).await
+        moves: Elements<(TopicPartition, usize)>,
+    ) -> Elements<()> {
+        let queue = async |owner: Owner<'_>, id, dir| log_dir_mover::request_move(owner.0, id, dir);
+        self.look_up_each(moves, queue).await
     }
 
-    /// Writes a transaction marker to these partitions for WriteTxnMarkers. The sender counts as
-    /// an operator on a single broker, or if it is a client that aborts.
-    pub(crate) async fn write_markers(
+    /// The role in which the sender of WriteTxnMarkers writes a marker. It counts as an operator on
+    /// a single broker, or if it is a client that aborts.
+    pub(crate) fn marker_origin(
         self,
-        marker: (Marker, i64),
-        (transaction_version, is_from_client): (i8, bool),
-        partitions: Vec<TopicPartition>,
-    ) -> Vec<Result<(), ErrorCode>> {
-        let writer = match (self.0.image().has_peers(), transaction_version) {
+        marker: Marker,
+        transaction_version: i8,
+        is_from_client: bool,
+    ) -> MarkerOrigin {
+        match (self.0.image().has_peers(), transaction_version) {
             (false, _) => MarkerOrigin::Operator,
             (true, 2..) => MarkerOrigin::CoordinatorWithNewEpoch,
-            (true, _) if is_from_client && !marker.0.commit => MarkerOrigin::Operator,
+            (true, _) if is_from_client && !marker.commit => MarkerOrigin::Operator,
             (true, _) => MarkerOrigin::Coordinator,
-        };
-        transactions::write_markers(self.0, marker, partitions, writer).await
+        }
+    }
+
+    /// Writes transaction markers. Returns once they are durable.
+    pub(crate) async fn write_markers(
+        self,
+        writes: Elements<(TopicPartition, MarkerWrite)>,
+    ) -> Elements<()> {
+        unless_failed(writes, async |all| transactions::write_markers(self.0, all).await).await
     }
 }
 
-/// A handler's lookups over the local and the remote records of a shard's partitions.
-pub(crate) struct Tiers(Rc<Shard>);
+/// A handler's access to the partitions of the shard that owns them, with their local and remote
+/// records.
+#[derive(Clone, Copy)]
+pub(crate) struct Owner<'a>(&'a Rc<Shard>);
 
-impl Tiers {
+impl Owner<'_> {
+    /// A partition that this broker leads.
+    pub(crate) fn leader(self, id: TopicPartition) -> Result<Rc<HostedPartition>, ErrorCode> {
+        self.0.hosted(id).ok_or_else(|| self.0.unavailable_error(id))
+    }
+
+    /// This broker's replica of a partition, which may be a follower.
+    pub(crate) fn replica(self, id: TopicPartition) -> Result<Rc<HostedPartition>, ErrorCode> {
+        self.0.replica(id).ok_or_else(|| self.0.unavailable_error(id))
+    }
+
     /// Whether this broker tiers the partition's topic.
     pub(crate) fn is_tiered(&self, hosted: &HostedPartition) -> bool {
         self.0.is_tiered(hosted.id)
@@ -406,12 +358,12 @@ impl Tiers {
         &self,
         hosted: &HostedPartition,
     ) -> Result<Option<Offset>, Failure> {
-        Box::pin(lookup::tiered_end(&self.0, hosted)).await
+        Box::pin(lookup::tiered_end(self.0, hosted)).await
     }
 
     /// The largest timestamp of the partition's local and remote records, or -1.
     pub(crate) async fn max_timestamp(&self, hosted: &HostedPartition) -> Result<i64, Failure> {
-        lookup::max_timestamp(&self.0, hosted).await
+        lookup::max_timestamp(self.0, hosted).await
     }
 
     /// The first local or remote record below the offset `below` whose timestamp is at least
@@ -422,8 +374,20 @@ impl Tiers {
         timestamp: i64,
         below: Offset,
     ) -> Result<Option<TimestampOffset>, Failure> {
-        lookup::find_timestamp(&self.0, hosted, timestamp, below).await
+        lookup::find_timestamp(self.0, hosted, timestamp, below).await
     }
+}
+
+/// Runs a step that can fail on the coordinator of each element that has not failed yet.
+async fn step_each<M: Machine, K: CoordinatorKey, I: Send + 'static, T: Send + 'static>(
+    shard: &Rc<Shard>,
+    elements: Elements<(K, I)>,
+    step: impl Fn(StepContext<'_>, &mut M, Now, K, I) -> Result<T, ErrorCode> + Clone + Send + 'static,
+) -> Elements<T> {
+    let run = async |valid| {
+        state_log::step_each(shard, valid, step).await.into_iter().map(Result::flatten).collect()
+    };
+    unless_failed(elements, run).await
 }
 
 /// A handler's access to the group coordinators on all shards.
@@ -467,6 +431,18 @@ impl Groups<'_> {
         step: impl FnOnce(StepContext<'_>, &mut GroupCoordinator, Now) -> T + Send + 'static,
     ) -> Result<T, ErrorCode> {
         state_log::step_at(self.0, group, step).await
+    }
+
+    /// Like `step` for each group, with one call per shard.
+    pub(crate) async fn step_each<I: Send + 'static, T: Send + 'static>(
+        self,
+        groups: Elements<(String, I)>,
+        step: impl Fn(StepContext<'_>, &mut GroupCoordinator, String, I) -> Result<T, ErrorCode>
+        + Clone
+        + Send
+        + 'static,
+    ) -> Elements<T> {
+        step_each(self.0, groups, move |here, groups, _, id, it| step(here, groups, id, it)).await
     }
 
     /// Like `step`, for records in a producer's transaction. The transaction is checked and the
@@ -513,7 +489,8 @@ impl Groups<'_> {
                     let new = log.run(&shard, |here: StepContext<'_>, groups, _| {
                         groups.share_states_to_initialize(&request, &here.topics())
                     });
-                    share_coordinator::initialize_all(&shard, new.await?, false).await?;
+                    let results = share_coordinator::initialize(&shard, new.await?, false).await;
+                    results.into_iter().collect::<Result<(), _>>()?;
                 }
                 let beat = |here: StepContext<'_>, groups: &mut GroupCoordinator, now| {
                     let response = groups.share_heartbeat(now, &request, &client, &here.topics());
@@ -525,9 +502,10 @@ impl Groups<'_> {
                 let (response, uninitialized) = log.run(&shard, beat).await?;
                 // The next heartbeat retries a failed initialization.
                 if !uninitialized.is_empty()
-                    && share_coordinator::initialize_all(&shard, uninitialized.clone(), true)
+                    && share_coordinator::initialize(&shard, uninitialized.clone(), true)
                         .await
-                        .is_ok()
+                        .iter()
+                        .all(Result::is_ok)
                 {
                     let note = |_: StepContext<'_>, groups: &mut GroupCoordinator, _| {
                         groups.on_share_states_initialized(&request.group_id, &uninitialized);
@@ -567,8 +545,8 @@ impl Groups<'_> {
 #[derive(Clone, Copy)]
 pub(crate) struct Shares<'a>(pub(super) &'a Rc<Shard>);
 
-/// A share group's partitions by topic, and whether the group has members.
-type StatesOfGroup = (Vec<(TopicId, Vec<i32>)>, bool);
+/// The partitions in which a share group has state, by topic.
+pub(crate) type StatesOfGroup = Vec<(TopicId, Vec<i32>)>;
 
 impl Shares<'_> {
     /// The authorizer for the request's principal.
@@ -603,23 +581,21 @@ impl Shares<'_> {
         self.0.share_sessions.change(member, change)
     }
 
-    /// The number of a share partition's in-flight records, and its delivery counters. Returns
-    /// `None` if this broker does not lead the partition.
+    /// The number of in-flight records and the delivery counters of each group's share partition.
+    /// An element fails if this broker does not lead its partition.
     pub(crate) async fn counts(
         self,
-        group: &str,
-        id: TopicPartition,
-    ) -> Option<(i64, ShareCounts)> {
-        let group = group.to_owned();
-        let on_owner = move |owner: Rc<Shard>| async move {
-            owner.hosted(id)?;
-            let Some(shared) = owner.share_partitions.find(id, &group) else {
-                return Some(Default::default());
+        wanted: Elements<(TopicPartition, String)>,
+    ) -> Elements<(i64, ShareCounts)> {
+        let count = async |owner: Owner<'_>, id, group: String| {
+            owner.leader(id)?;
+            let Some(shared) = owner.0.share_partitions.find(id, &group) else {
+                return Ok(Default::default());
             };
             let window = shared.window.borrow();
-            Some((window.in_flight(), window.counts()))
+            Ok((window.in_flight(), window.counts()))
         };
-        self.0.call_owner(id, on_owner).await
+        Partitions(self.0).look_up_each(wanted, count).await
     }
 
     /// Acknowledges and acquires records for a member, on the shards that own its partitions.
@@ -632,59 +608,57 @@ impl Shares<'_> {
         partition_for::<ShareStates>(self.0, key).await
     }
 
-    /// Runs `step` on the key's share coordinator. Returns once its records and all earlier ones
+    /// Runs `step` on each key's share coordinator. Returns once its records and all earlier ones
     /// are committed.
-    pub(crate) async fn step<T: Send + 'static>(
+    pub(crate) async fn step_each<I: Send + 'static, T: Send + 'static>(
         self,
-        key: SharePartitionKey,
-        step: impl FnOnce(&mut ShareStates, &SharePartitionKey, Now) -> T + Send + 'static,
-    ) -> Result<T, ErrorCode> {
-        let name = key.to_string();
-        state_log::step_at(self.0, &name, move |_, states, now| step(states, &key, now)).await
+        elements: impl Iterator<Item = (SharePartitionKey, I)>,
+        step: impl Fn(&mut ShareStates, &SharePartitionKey, Now, I) -> Result<T, ErrorCode>
+        + Clone
+        + Send
+        + 'static,
+    ) -> Elements<T> {
+        let elements = elements.map(Ok).collect();
+        step_each(self.0, elements, move |_, states, now, key, it| step(states, &key, now, it))
+            .await
     }
 
-    /// Like `step`, for a step that stores state. In a cluster it fails with a retriable error
+    /// Like `step_each`, for a step that stores state. In a cluster it fails with a retriable error
     /// while this broker does not know the topic, because that state would be discarded as
     /// belonging to a deleted topic.
-    pub(crate) async fn write_step<T: Send + 'static>(
+    pub(crate) async fn write_each<I: Send + 'static>(
         self,
-        key: SharePartitionKey,
-        step: impl FnOnce(&mut ShareStates, &SharePartitionKey, Now) -> T + Send + 'static,
-    ) -> Result<T, ErrorCode> {
-        state_log::step_at(self.0, &key.to_string(), move |here, states, now| {
+        elements: impl Iterator<Item = (SharePartitionKey, I)>,
+        step: fn(&mut ShareStates, &SharePartitionKey, Now, I) -> Result<(), ErrorCode>,
+    ) -> Elements<()> {
+        step_each(self.0, elements.map(Ok).collect(), move |here, states, now, key, it| {
             let image = here.image();
             let is_known = !image.has_peers() || image.by_id.contains_key(&key.topic);
-            is_known.then(|| step(states, &key, now)).ok_or(ErrorCode::CoordinatorLoadInProgress)
+            is_known
+                .then(|| step(states, &key, now, it))
+                .ok_or(ErrorCode::CoordinatorLoadInProgress)?
         })
-        .await?
+        .await
     }
 
-    /// Reads the summary of a share partition's state.
-    pub(crate) async fn read(
+    /// Reads the summaries of share partitions' states, from coordinators on any broker.
+    pub(crate) async fn summaries(
         self,
-        group: &str,
-        id: TopicPartition,
-    ) -> Result<Option<ShareState>, ErrorCode> {
-        share_coordinator::summary(self.0, &maintenance::key_of(group, id)).await
+        keys: impl Iterator<Item = SharePartitionKey>,
+    ) -> Elements<Option<ShareState>> {
+        share_coordinator::summaries(self.0, keys).await
     }
 
-    /// The partitions for which a group has share state, and whether the group has members.
-    ///
-    /// # Errors
-    /// The share group does not exist.
-    pub(crate) async fn states_of(self, group: &str) -> Result<StatesOfGroup, ErrorCode> {
-        let id = group.to_owned();
-        let step = Groups(self.0).step(group, move |_, groups, _| groups.share_states_of(&id));
-        step.await?.ok_or(ErrorCode::GroupIdNotFound)
-    }
-
-    /// Checks that the group is empty, so that its offsets may be changed.
+    /// Checks that the group is empty, so that its offsets may be changed. Returns the partitions
+    /// in which it has state.
     ///
     /// # Errors
     /// The share group does not exist, or has members.
-    pub(crate) async fn check_empty(self, group: &str) -> Result<(), ErrorCode> {
-        let (_, has_members) = self.states_of(group).await?;
-        if has_members { Err(ErrorCode::NonEmptyGroup) } else { Ok(()) }
+    pub(crate) async fn check_empty(self, group: &str) -> Result<StatesOfGroup, ErrorCode> {
+        let id = group.to_owned();
+        let step = Groups(self.0).step(group, move |_, groups, _| groups.share_states_of(&id));
+        let (states, has_members) = step.await?.ok_or(ErrorCode::GroupIdNotFound)?;
+        if has_members { Err(ErrorCode::NonEmptyGroup) } else { Ok(states) }
     }
 
     /// Whether a share group with this ID exists or could be created.
@@ -705,46 +679,58 @@ impl Shares<'_> {
         let step =
             Groups(self.0).step(group, move |_, groups, now| groups.ensure_share_group(now, &id));
         step.await??;
-        self.check_empty(group).await
+        self.check_empty(group).await.map(drop)
     }
 
-    /// Sets a share group's start offset in a partition.
-    pub(crate) async fn reset_start_offset(
+    /// Sets a share group's start offsets. Each partition comes with the name of its topic.
+    pub(crate) async fn reset_start_offsets(
         self,
         group: &str,
-        topic: &str,
-        id: TopicPartition,
-        start: i64,
-    ) -> Result<(), ErrorCode> {
-        let new = vec![(id.topic_id, topic.to_owned(), id.partition.0)];
-        let name = group.to_owned();
-        let step = Groups(self.0).step(group, move |_, groups, _| {
-            groups.change_share_states(&name, &[], &new);
-        });
-        step.await?;
-        acquisition::reset_state(self.0, group, id, Some(start)).await
-    }
-
-    /// Deletes a share group's state for one topic, or for all topics.
-    pub(crate) async fn delete_state(
-        self,
-        group: &str,
-        topic: Option<TopicId>,
-    ) -> Result<(), ErrorCode> {
-        let (mut states, _) = self.states_of(group).await?;
-        states.retain(|(id, _)| topic.is_none_or(|topic| topic == *id));
-        for (topic_id, partitions) in &states {
-            for index in partitions {
-                let partition = PartitionIndex(*index);
-                let id = TopicPartition { topic_id: *topic_id, partition };
-                acquisition::reset_state(self.0, group, id, None).await?;
+        starts: Elements<(&str, TopicPartition, i64)>,
+    ) -> Elements<()> {
+        let reset = async |starts: Vec<(&str, TopicPartition, i64)>| {
+            let new = starts
+                .iter()
+                .map(|(topic, id, _)| (id.topic_id, (*topic).to_owned(), id.partition.0));
+            let (name, new) = (group.to_owned(), Vec::from_iter(new));
+            let step = Groups(self.0).step(group, move |_, groups, _| {
+                groups.change_share_states(&name, &[], &new);
+            });
+            if let Err(error) = step.await {
+                return vec![Err(error); starts.len()];
             }
-        }
-        let (name, gone) = (group.to_owned(), states.iter().map(|(id, _)| *id).collect::<Vec<_>>());
-        let step = Groups(self.0).step(group, move |_, groups, _| {
-            groups.change_share_states(&name, &gone, &[]);
+            let keyed =
+                starts.iter().map(|(_, id, start)| (maintenance::key_of(group, *id), *start));
+            acquisition::reset_states(self.0, keyed.collect()).await
+        };
+        unless_failed(starts, reset).await
+    }
+
+    /// Deletes the state of empty share groups in some of their topics. An element is a group with
+    /// one topic and its partitions.
+    pub(crate) async fn delete_states(self, topics: &[(&str, TopicId, &[i32])]) -> Elements<()> {
+        let keys = topics.iter().flat_map(|(group, topic, partitions)| {
+            partitions.iter().map(|partition| Self::key(group, *topic, *partition))
         });
-        step.await
+        let mut results = acquisition::delete_states(self.0, keys.collect()).await.into_iter();
+        let deleted = topics.iter().map(|(group, topic, partitions)| {
+            let all = results.by_ref().take(partitions.len()).fold(Ok(()), Result::and);
+            all.map(|()| (*group, *topic))
+        });
+        // A group's list of partitions is one record, so all its topics leave it in one step.
+        let forget = async |deleted: Vec<(&str, TopicId)>| {
+            let by_group = Vec::from_iter(deleted.chunk_by(|a, b| a.0 == b.0));
+            let gone = by_group.iter().map(|same| {
+                Ok((same[0].0.to_owned(), Vec::from_iter(same.iter().map(|(_, topic)| *topic))))
+            });
+            let results = Groups(self.0).step_each(gone.collect(), |_, groups, id, gone| {
+                groups.change_share_states(&id, &gone, &[]);
+                Ok(())
+            });
+            let results = by_group.iter().zip(results.await);
+            results.flat_map(|(same, result)| std::iter::repeat_n(result, same.len())).collect()
+        };
+        unless_failed(deleted.collect(), forget).await
     }
 }
 
@@ -784,6 +770,18 @@ impl Transactions<'_> {
         step: impl FnOnce(StepContext<'_>, &mut TransactionCoordinator, Now) -> T + Send + 'static,
     ) -> Result<T, ErrorCode> {
         state_log::step_at(self.0, id, step).await
+    }
+
+    /// Like `step` for each transactional ID, with one call per shard.
+    pub(crate) async fn step_each<I: Send + 'static, T: Send + 'static>(
+        self,
+        ids: Elements<(String, I)>,
+        step: impl Fn(&mut TransactionCoordinator, Now, String, I) -> Result<T, ErrorCode>
+        + Clone
+        + Send
+        + 'static,
+    ) -> Elements<T> {
+        step_each(self.0, ids, move |_, machine, now, id, it| step(machine, now, id, it)).await
     }
 
     /// Runs `step` on every transaction coordinator of this broker, or only on those of this shard

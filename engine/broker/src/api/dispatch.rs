@@ -12,6 +12,7 @@ use crate::shard::shard::Shard;
 use metadata::changes::deletion_disabled;
 use runtime::clock;
 use std::rc::Rc;
+use wire::api_key::Effect;
 use wire::{ApiKey, WireError};
 
 /// Handles a request. The Produce and Fetch futures are not boxed, so that they allocate nothing.
@@ -46,6 +47,12 @@ pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Ou
             let outcome = Box::pin(forward::forward(&shard, other, &request)).await;
             forwarded_errors::count(&shard.node.apis, other, version, &outcome);
             Ok(outcome)
+        }
+        // A change is logged after it was made, also if the client has disconnected meanwhile.
+        other if other.api().effect == Effect::Admin => {
+            let here = Rc::clone(&shard);
+            let change = Box::pin(async move { control(&here, other, &request).await });
+            shard.complete(change).await
         }
         other => Box::pin(control(&shard, other, &request)).await,
     };

@@ -10,7 +10,7 @@ use model::{
 };
 use runtime::buffer::SharedBytes;
 use runtime::clock;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use wire::fetch::{self, FetchLimits, FetchPartition, FetchPosition};
 use wire::header::{finish_frame, read_response_header};
@@ -21,7 +21,7 @@ use wire::messages::{
 use wire::{ApiKey, produce};
 
 /// The maximum number of idle connections that a shard keeps to each broker.
-const SPARE_MAX: usize = 4;
+pub(crate) const SPARE_MAX: usize = 4;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The special timestamps of ListOffsets.
 const LATEST: i64 = -1;
@@ -160,11 +160,20 @@ async fn send_on<Q: Message, A: Message>(
     Ok(response)
 }
 
+/// Gets the high watermarks of distinct partitions from their leader, with one request.
+pub(crate) async fn high_watermarks_of(
+    shard: &Shard,
+    broker: BrokerId,
+    ids: &[TopicPartition],
+) -> Vec<Result<i64, ErrorCode>> {
+    list_offsets(shard, broker, ids, (CONSUMER, LATEST)).await
+}
+
 /// Gets a partition's high watermark from its leader.
 ///
 /// # Errors
 /// The broker is not the leader, or does not respond.
-pub(crate) async fn high_watermark_of(
+async fn high_watermark_of(
     shard: &Shard,
     broker: BrokerId,
     id: TopicPartition,
@@ -200,23 +209,46 @@ async fn list_offset(
     shard: &Shard,
     broker: BrokerId,
     id: TopicPartition,
-    (replica_id, timestamp): (i32, i64),
+    wanted: (i32, i64),
 ) -> Result<i64, ErrorCode> {
+    list_offsets(shard, broker, &[id], wanted).await[0]
+}
+
+async fn list_offsets(
+    shard: &Shard,
+    broker: BrokerId,
+    ids: &[TopicPartition],
+    (replica_id, timestamp): (i32, i64),
+) -> Vec<Result<i64, ErrorCode>> {
     let image = shard.image();
-    let topic = image.by_id.get(&id.topic_id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let latest =
-        ListOffsetsPartition { partition_index: id.partition.0, timestamp, ..Default::default() };
-    let topics = vec![ListOffsetsTopic { name: topic.name.to_string(), partitions: vec![latest] }];
+    let name_of = |id: &TopicPartition| image.by_id.get(&id.topic_id).map(|topic| &*topic.name);
+    let topic = |same: &[TopicPartition]| {
+        let partition = |id: &TopicPartition| ListOffsetsPartition {
+            partition_index: id.partition.0,
+            timestamp,
+            ..Default::default()
+        };
+        let partitions = same.iter().map(partition).collect();
+        Some(ListOffsetsTopic { name: name_of(&same[0])?.to_owned(), partitions })
+    };
+    let topics = ids.chunk_by(|a, b| a.topic_id == b.topic_id).filter_map(topic).collect();
     let request = ListOffsetsRequest { replica_id, topics, ..Default::default() };
     let response: Result<ListOffsetsResponse, _> =
         send(shard, broker, &request, LIST_OFFSETS_VERSION).await;
-    let response = response.map_err(|_| ErrorCode::LeaderNotAvailable)?;
-    let told = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
-    let told = told.ok_or(ErrorCode::UnknownServerError)?;
-    match ErrorCode::from_code(told.error_code) {
-        ErrorCode::None => Ok(told.offset),
-        error => Err(error),
+    let Ok(response) = response else { return vec![Err(ErrorCode::LeaderNotAvailable); ids.len()] };
+    let mut reported = BTreeMap::new();
+    for topic in &response.topics {
+        reported.extend(topic.partitions.iter().map(|it| ((&*topic.name, it.partition_index), it)));
     }
+    let offset_of = |id: &TopicPartition| {
+        let name = name_of(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let result = reported.get(&(name, id.partition.0)).ok_or(ErrorCode::UnknownServerError)?;
+        match ErrorCode::from_code(result.error_code) {
+            ErrorCode::None => Ok(result.offset),
+            error => Err(error),
+        }
+    };
+    ids.iter().map(offset_of).collect()
 }
 
 /// Produces a batch to the partition's leader with `acks=all`.

@@ -5,7 +5,7 @@
 
 use crate::cluster::peers;
 use crate::coordinators::outcomes::{self, ABORT, COMMIT, DOUBTED_MAX, PENDING, producer_of};
-use crate::coordinators::transactions::write_markers;
+use crate::coordinators::transactions::{MarkerWrite, write_markers};
 use crate::partitions::doubts::DoubtLevel;
 use crate::partitions::hosted_partition::MarkerOrigin;
 use crate::partitions::log_walk::walk_while;
@@ -197,9 +197,8 @@ async fn settle(shard: &Rc<Shard>, question: Question, verdict: Verdict) -> Opti
         return (level != DoubtLevel::Undecided).then_some(question);
     };
     let marker = Marker { producer, commit, coordinator_epoch: i32::MAX };
-    if write_markers(shard, (marker, decided_ms), vec![id], MarkerOrigin::Recovery(first)).await
-        != [Ok(())]
-    {
+    let write = MarkerWrite { marker, decided_ms, writer: MarkerOrigin::Recovery(first) };
+    if write_markers(shard, vec![(id, write)]).await != [Ok(())] {
         return Some(question);
     }
     warning!(

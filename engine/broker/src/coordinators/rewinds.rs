@@ -7,6 +7,7 @@ use crate::cluster::peers;
 use crate::coordinators::groups::GroupLog;
 use crate::coordinators::share_states::ShareStateLog;
 use crate::partitions::hosted_partition::Role;
+use crate::shard::lists::{CONCURRENT_COMMITS, CONCURRENT_READS, unless_failed};
 use crate::shard::shard::Shard;
 use config::logging::warning;
 use coordinator::MovedBack;
@@ -14,7 +15,6 @@ use metadata::image::MetadataImage;
 use metadata::topic_settings::{OFFSETS_TOPIC, SHARE_STATES_TOPIC, is_internal};
 use model::{BrokerId, ErrorCode, Offset, TopicPartition};
 use runtime::timer;
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -53,8 +53,11 @@ pub(crate) async fn rewind_all(shard: &Rc<Shard>) {
     let coordinators = coordinators(shard, &image);
     let mut wanted: BTreeMap<CoordinatorPartition, Vec<(TopicPartition, ShortenedLog)>> =
         BTreeMap::new();
-    for (id, lost) in &ends {
-        let Some(log) = describe(shard, &image, *id, lost.end).await else { continue };
+    let ids = Vec::from_iter(ends.keys().map(|id| (*id, ())));
+    let log_start = async |owner: &Rc<Shard>, id, ()| owner.replica(id).map(|it| it.log_start());
+    let starts = shard.call_each(ids.clone(), CONCURRENT_READS, log_start).await;
+    for ((id, lost), start) in ends.iter().zip(starts) {
+        let Some(log) = describe(&image, *id, start, lost.end) else { continue };
         for one in coordinators.keys().filter(|one| !lost.rewound.contains(one)) {
             wanted.entry(*one).or_default().push((*id, log.clone()));
         }
@@ -85,10 +88,9 @@ pub(crate) async fn rewind_all(shard: &Rc<Shard>) {
             });
         }
     }
-    for id in ends.into_keys() {
-        let all = Vec::from_iter(coordinators.keys().copied());
-        shard.call_owner(id, async move |owner| forget_if_done(&owner, id, &all)).await;
-    }
+    let all = Vec::from_iter(coordinators.into_keys());
+    let forget = async move |owner: &Rc<Shard>, id, ()| forget_if_done(owner, id, &all);
+    shard.call_each(ids, CONCURRENT_READS, forget).await;
     shard.store_losses().await;
 }
 
@@ -107,20 +109,19 @@ fn coordinators(
     all
 }
 
-async fn describe(
-    shard: &Rc<Shard>,
+fn describe(
     image: &MetadataImage,
     id: TopicPartition,
+    start: Option<Offset>,
     end: Option<Offset>,
 ) -> Option<ShortenedLog> {
     let topic = image.by_id.get(&id.topic_id).filter(|topic| !is_internal(&topic.name))?;
     let end = end?;
-    let start = shard.call_owner(id, async move |owner| owner.replica(id).map(|it| it.log_start()));
     Some(ShortenedLog {
         topic: topic.name.to_string(),
         topic_id: id.topic_id,
         partition_index: id.partition.0,
-        start_offset: start.await.unwrap_or_default().min(end).0,
+        start_offset: start.unwrap_or_default().min(end).0,
         end_offset: end.0,
     })
 }
@@ -146,21 +147,18 @@ async fn send(shard: &Rc<Shard>, leader: Option<BrokerId>, rewinds: Vec<Rewind>)
 
 /// Runs the rewinds on this broker's coordinators, and returns their error codes.
 pub(crate) async fn apply(shard: &Rc<Shard>, rewinds: Vec<Rewind>) -> Vec<i16> {
-    let (image, codes) = (shard.image(), RefCell::new(vec![0; rewinds.len()]));
-    let run = async |(index, rewind): (usize, Rewind)| {
+    let image = shard.image();
+    let place = |rewind: Rewind| {
         let name = if rewind.is_of_share_groups { SHARE_STATES_TOPIC } else { OFFSETS_TOPIC };
-        let result =
-            match image.topic(name).and_then(|it| it.partition(rewind.coordinator_partition)) {
-                Some(id) => shard.call_owner(id, move |owner| apply_one(owner, id, rewind)).await,
-                None => Err(ErrorCode::NotCoordinator),
-            };
-        codes.borrow_mut()[index] = result.err().unwrap_or(ErrorCode::None).code();
+        let id = image.topic(name).and_then(|it| it.partition(rewind.coordinator_partition));
+        Ok((id.ok_or(ErrorCode::NotCoordinator)?, rewind))
     };
-    runtime::all(rewinds.into_iter().enumerate().map(&run).collect()).await;
-    codes.take()
+    let on_owners = async |placed| shard.call_each(placed, CONCURRENT_COMMITS, apply_one).await;
+    let results = unless_failed(rewinds.into_iter().map(place).collect(), on_owners).await;
+    results.into_iter().map(|result| result.err().unwrap_or(ErrorCode::None).code()).collect()
 }
 
-async fn apply_one(shard: Rc<Shard>, id: TopicPartition, rewind: Rewind) -> Result<(), ErrorCode> {
+async fn apply_one(shard: &Rc<Shard>, id: TopicPartition, rewind: Rewind) -> Result<(), ErrorCode> {
     // A coordinator that was replaced may find nothing to change, and so would not notice that.
     if shard.node.is_session_expired() {
         return Err(ErrorCode::NotCoordinator);
@@ -168,10 +166,10 @@ async fn apply_one(shard: Rc<Shard>, id: TopicPartition, rewind: Rewind) -> Resu
     let logs = &rewind.logs;
     let moved = if rewind.is_of_share_groups {
         let log = shard.coordinator::<ShareStateLog>(id).ok_or(ErrorCode::NotCoordinator)?;
-        log.run(&shard, |here, states, now| states.rewind(now, logs, &here.topics())).await?
+        log.run(shard, |here, states, now| states.rewind(now, logs, &here.topics())).await?
     } else {
         let log = shard.coordinator::<GroupLog>(id).ok_or(ErrorCode::NotCoordinator)?;
-        log.run(&shard, |here, groups, now| groups.rewind(now, logs, &here.topics())).await?
+        log.run(shard, |here, groups, now| groups.rewind(now, logs, &here.topics())).await?
     };
     for MovedBack { group, topic, partition, from, to } in moved {
         warning!(

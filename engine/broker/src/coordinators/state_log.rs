@@ -10,11 +10,12 @@ use crate::observe::partition_log::with_remedy;
 use crate::partitions::hosted_partition::{Host, HostedPartition, MarkerOrigin};
 use crate::partitions::log_walk::walk;
 use crate::shard::calls::{BoxedFuture, Erased};
+use crate::shard::lists::{CONCURRENT_COMMITS, in_groups, unless_failed};
 use crate::shard::shard::{ChangedTopics, CoordinatorState, Shard};
 use config::logging::{error, event, info, warning, warning_of};
-use coordinator::{LogRecord, Now, legacy_partition_of_name, partition_of_name};
+use coordinator::{LogRecord, Now, SharePartitionKey, legacy_partition_of_name, partition_of_name};
 use metadata::changes::NewTopic;
-use metadata::image::MetadataImage;
+use metadata::image::{MetadataImage, TopicImage};
 use metadata::topic_settings::SHARE_STATES_TOPIC;
 use model::{
     BatchBuilder, Compression, ErrorCode, LeaderEpoch, Marker, Offset, Producer, ProducerId,
@@ -22,7 +23,8 @@ use model::{
 };
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
-use runtime::timer;
+use runtime::{Slice, timer};
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -176,6 +178,12 @@ pub(crate) async fn partition_for<M: Machine>(
     shard: &Rc<Shard>,
     name: &str,
 ) -> Result<TopicPartition, ErrorCode> {
+    ensure_topic::<M>(shard).await?;
+    known_partition_for::<M>(shard, name).ok_or(ErrorCode::CoordinatorNotAvailable)
+}
+
+/// Creates the machine's internal topic unless it exists.
+pub(crate) async fn ensure_topic<M: Machine>(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
     if shard.node.is_shadow() {
         // A shadow only mirrors the internal topics, and runs no coordinators.
         return Err(ErrorCode::PolicyViolation);
@@ -211,14 +219,16 @@ pub(crate) async fn partition_for<M: Machine>(
             );
         }
     }
-    known_partition_for::<M>(shard, name).ok_or(ErrorCode::CoordinatorNotAvailable)
+    shard.image().topic(M::TOPIC).map(drop).ok_or(ErrorCode::CoordinatorNotAvailable)
 }
 
 /// The partition of the coordinator's internal topic for a key. Returns `None` if the topic does
 /// not exist, or if an incomplete migration may have left the key in another partition.
 pub(crate) fn known_partition_for<M: Machine>(shard: &Shard, name: &str) -> Option<TopicPartition> {
-    let image = shard.image();
-    let topic = image.topic(M::TOPIC)?;
+    partition_in(shard, shard.image().topic(M::TOPIC)?, name)
+}
+
+fn partition_in(shard: &Shard, topic: &TopicImage, name: &str) -> Option<TopicPartition> {
     if let Some(unmigrated) = shard.node.unmigrated.get()
         && let Some(legacy) = legacy_partition_of_name(name, topic.count())
         && unmigrated.contains(&topic.partition(legacy)?)
@@ -229,10 +239,6 @@ pub(crate) fn known_partition_for<M: Machine>(shard: &Shard, name: &str) -> Opti
 }
 
 /// Runs `body` with the key's `StateLog`, on the shard that owns it.
-///
-/// A broker whose session has expired may have been replaced as coordinator, so its state may be
-/// stale. It returns a result or a non-retriable error only after a new commit has proved that it
-/// still leads.
 pub(crate) async fn with_coordinator<M: Machine, T: Send + 'static, F>(
     shard: &Rc<Shard>,
     name: &str,
@@ -258,29 +264,40 @@ async fn with_coordinator_erased<M: Machine>(
     body: Body<M>,
 ) -> Result<Erased, ErrorCode> {
     let id = partition_for::<M>(shard, name).await?;
-    shard
-        .call(shard.owner_of(id), move |owner| async move {
-            let log = owner.coordinator::<StateLog<M>>(id).ok_or_else(|| {
-                match owner.node.is_in_cluster() {
-                    true => ErrorCode::NotCoordinator,
-                    false => ErrorCode::CoordinatorNotAvailable,
-                }
-            })?;
-            owner.check_leads(id).map_err(|_| ErrorCode::NotCoordinator)?;
-            if owner.node.is_in_cluster() && !log.is_loaded() {
-                let late_at = Some(clock::now() + LOAD_WAIT);
-                let loaded = timer::before(late_at, log.until_loaded(&owner)).await;
-                loaded.unwrap_or(Err(ErrorCode::CoordinatorLoadInProgress))?;
-            }
-            let may_be_replaced = owner.node.is_session_expired() && log.hosted.has_followers();
-            let before = log.commit_point();
-            let result = body(Rc::clone(&owner), Rc::clone(&log)).await;
-            if may_be_replaced && !result.as_ref().is_err_and(|error| error.is_retriable()) {
-                log.confirm_leadership(&owner, before).await?;
-            }
-            result
-        })
-        .await
+    let on_owner = async move |owner: Rc<Shard>| {
+        while_leading(&owner, id, async |log| body(Rc::clone(&owner), Rc::clone(log)).await).await
+    };
+    shard.call(shard.owner_of(id), on_owner).await
+}
+
+/// Runs `body` with the `StateLog` of a partition that this shard owns.
+///
+/// A broker whose session has expired may have been replaced as coordinator, so its state may be
+/// stale. It returns a result or a non-retriable error only after a new commit has proved that it
+/// still leads.
+async fn while_leading<M: Machine, T>(
+    owner: &Rc<Shard>,
+    id: TopicPartition,
+    body: impl AsyncFnOnce(&Rc<StateLog<M>>) -> Result<T, ErrorCode>,
+) -> Result<T, ErrorCode> {
+    let log =
+        owner.coordinator::<StateLog<M>>(id).ok_or_else(|| match owner.node.is_in_cluster() {
+            true => ErrorCode::NotCoordinator,
+            false => ErrorCode::CoordinatorNotAvailable,
+        })?;
+    owner.check_leads(id).map_err(|_| ErrorCode::NotCoordinator)?;
+    if owner.node.is_in_cluster() && !log.is_loaded() {
+        let late_at = Some(clock::now() + LOAD_WAIT);
+        let loaded = timer::before(late_at, log.until_loaded(owner)).await;
+        loaded.unwrap_or(Err(ErrorCode::CoordinatorLoadInProgress))?;
+    }
+    let may_be_replaced = owner.node.is_session_expired() && log.hosted.has_followers();
+    let before = log.commit_point();
+    let result = body(&log).await;
+    if may_be_replaced && !result.as_ref().is_err_and(|error| error.is_retriable()) {
+        log.confirm_leadership(owner, before).await?;
+    }
+    result
 }
 
 /// Runs `step` on the key's coordinator. Returns once its records and all earlier ones are
@@ -294,6 +311,61 @@ pub(crate) async fn step_at<M: Machine, T: Send + 'static>(
         log.run(&shard, step).await
     })
     .await
+}
+
+/// A key whose name determines its coordinator.
+pub(crate) trait CoordinatorKey: Send + 'static {
+    fn name(&self) -> Cow<'_, str>;
+}
+
+impl CoordinatorKey for String {
+    fn name(&self) -> Cow<'_, str> {
+        self.into()
+    }
+}
+
+impl CoordinatorKey for SharePartitionKey {
+    fn name(&self) -> Cow<'_, str> {
+        self.to_string().into()
+    }
+}
+
+/// Like `step_at` for each key, with one call per shard. The coordinators commit at the same time.
+pub(crate) async fn step_each<
+    M: Machine,
+    K: CoordinatorKey,
+    I: Send + 'static,
+    T: Send + 'static,
+>(
+    shard: &Rc<Shard>,
+    elements: Vec<(K, I)>,
+    step: impl Fn(StepContext<'_>, &mut M, Now, K, I) -> T + Clone + Send + 'static,
+) -> Vec<Result<T, ErrorCode>> {
+    let created = if elements.is_empty() { Ok(()) } else { ensure_topic::<M>(shard).await };
+    let (image, mut slice) = (shard.image(), Slice::begin());
+    let (topic, mut placed) = (image.topic(M::TOPIC), Vec::with_capacity(elements.len()));
+    for element in elements {
+        let id = topic.and_then(|topic| partition_in(shard, topic, &element.0.name()));
+        let id = created.and(id.ok_or(ErrorCode::CoordinatorNotAvailable));
+        placed.push(id.map(|id| (id, element)));
+        slice.yield_if_over().await;
+    }
+    let on_owner = async move |owner: Rc<Shard>, theirs: Vec<(TopicPartition, (K, I))>| {
+        let on_log = async |_, elements: Vec<(TopicPartition, (K, I))>| {
+            let (id, count) = (elements[0].0, elements.len());
+            let run = async |log: &Rc<StateLog<M>>| {
+                let stepped =
+                    log.run_each(&owner, elements, |here, machine, now, (_, (key, it))| {
+                        Ok(step(here, machine, now, key, it))
+                    });
+                stepped.await
+            };
+            let results = while_leading(&owner, id, run).await;
+            results.unwrap_or_else(|error| (0..count).map(|_| Err(error)).collect())
+        };
+        in_groups(theirs, CONCURRENT_COMMITS, |(id, _)| id.partition.0, on_log).await
+    };
+    unless_failed(placed, async |placed| shard.call_owners(placed, on_owner).await).await
 }
 
 /// Runs `step` on every coordinator of type `M` on this broker, or only on those of this shard if
@@ -372,6 +444,39 @@ impl<M: Machine> StateLog<M> {
         let (value, written) = self.step(shard, step)?;
         self.until_committed_or_timeout(shard, written).await?;
         Ok(value)
+    }
+
+    /// Like `run`, with one step for each element. The steps of a time slice share a batch.
+    async fn run_each<I, T>(
+        self: &Rc<Self>,
+        shard: &Rc<Shard>,
+        elements: Vec<I>,
+        step: impl Fn(StepContext<'_>, &mut M, Now, I) -> T,
+    ) -> Result<Vec<T>, ErrorCode> {
+        let (mut results, mut commits) = (Vec::with_capacity(elements.len()), Vec::new());
+        let mut elements = elements.into_iter();
+        loop {
+            self.until_loaded(shard).await?;
+            let slice = Slice::begin();
+            let ((), written) = self.step(shard, |here, machine, now| {
+                for element in elements.by_ref() {
+                    results.push(step(here, machine, now, element));
+                    if slice.is_over() {
+                        break;
+                    }
+                }
+            })?;
+            commits.push(written);
+            if elements.len() == 0 {
+                break;
+            }
+            timer::next_turn().await;
+        }
+        // The state may have been reloaded in between, so the last commit does not imply the others.
+        for written in commits {
+            self.until_committed_or_timeout(shard, written).await?;
+        }
+        Ok(results)
     }
 
     /// Waits until the log is committed up to `written`. With other brokers in the cluster it fails

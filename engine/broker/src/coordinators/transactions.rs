@@ -5,18 +5,20 @@ use crate::cluster::peers;
 use crate::coordinators::groups::GroupLog;
 use crate::coordinators::state_log::{self, CommitPoint, Machine, Records, StateLog, StepContext};
 use crate::partitions::hosted_partition::{HostedPartition, MarkerOrigin};
-use crate::shard::routes::{Scope, Traffic};
+use crate::shard::lists::{CONCURRENT_COMMITS, overlap};
 use crate::shard::shard::Shard;
 use crate::shard::verification::Verifications;
 use config::logging::{event, warning};
 use coordinator::{ClientVersion, Now, PendingMarkers, TransactionCoordinator, TransactionEffects};
 use metadata::topic_settings::TRANSACTIONS_TOPIC;
-use model::{BrokerId, ErrorCode, LeaderEpoch, Marker, Producer, ProducerId, TopicPartition};
+use model::{
+    BrokerId, ErrorCode, LeaderEpoch, Marker, Offset, Producer, ProducerId, TopicPartition,
+};
 use partition::VerificationGuard;
 use runtime::notify::Notify;
 use runtime::turns::Turns;
-use runtime::{clock, timer};
-use std::cell::{Cell, RefCell};
+use runtime::{Slice, clock, timer};
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -231,18 +233,16 @@ async fn write_all_markers(
         }
     }
     let known = here;
-    let ids: Vec<TopicPartition> = known.iter().map(|(id, _)| *id).collect();
     // Another broker may have taken over as coordinator, and may already have written this marker
     // here.
     let writer = match image.has_peers() && ending.transaction_version >= 2 {
         true => MarkerOrigin::CoordinatorWithNewEpoch,
         false => MarkerOrigin::Coordinator,
     };
+    let write = MarkerWrite { marker: ending.marker, decided_ms: ending.decided_ms, writer };
+    let writes = known.iter().map(|(id, _)| (*id, write)).collect();
     let mut left = Vec::new();
-    for ((_, partition), result) in known
-        .into_iter()
-        .zip(write_markers(shard, (ending.marker, ending.decided_ms), ids, writer).await)
-    {
+    for ((_, partition), result) in known.into_iter().zip(write_markers(shard, writes).await) {
         match result {
             Ok(()) => {}
             Err(error) if is_marker_done(error) => {}
@@ -300,34 +300,21 @@ fn is_marker_done(error: ErrorCode) -> bool {
     )
 }
 
-/// Writes a marker with the time of its decision to partitions on any shard. Returns the results in
-/// the same order, once they are durable.
+/// A transaction marker that is to be written, with the time of its decision.
+#[derive(Clone, Copy)]
+pub(crate) struct MarkerWrite {
+    pub(crate) marker: Marker,
+    pub(crate) decided_ms: i64,
+    pub(crate) writer: MarkerOrigin,
+}
+
+/// Writes markers to partitions on any shard. Returns the results in the same order, once they are
+/// durable.
 pub(crate) async fn write_markers(
     shard: &Rc<Shard>,
-    marker: (Marker, i64),
-    partitions: Vec<TopicPartition>,
-    writer: MarkerOrigin,
+    writes: Vec<(TopicPartition, MarkerWrite)>,
 ) -> Vec<Result<(), ErrorCode>> {
-    let _route = shard.routes.enter(Traffic::Call, Scope::Partitions(partitions.clone())).await;
-    let owners = shard.mailbox.shards();
-    let theirs = |owner| -> Vec<TopicPartition> {
-        partitions.iter().copied().filter(|id| shard.owner_of(*id) == owner).collect()
-    };
-    let results: RefCell<BTreeMap<TopicPartition, Result<(), ErrorCode>>> = RefCell::default();
-    let write_on_shard = |owner| {
-        let (ids, results) = (theirs(owner), &results);
-        async move {
-            if !ids.is_empty() {
-                let found = shard
-                    .call(owner, move |there| write_owned_markers(there, marker, ids, writer))
-                    .await;
-                results.borrow_mut().extend(found);
-            }
-        }
-    };
-    runtime::all((0..owners).map(write_on_shard).collect()).await;
-    let results = results.into_inner();
-    partitions.iter().map(|id| results[id]).collect()
+    shard.call_owners(writes, write_owned_markers).await
 }
 
 /// Waits while `admit` rejects something for one of the partitions because of a doubt, which
@@ -347,53 +334,66 @@ async fn until_admitted<T: Copy>(
     }
 }
 
+/// The progress of a marker before its commit.
+enum BegunMarker {
+    Done(Result<(), ErrorCode>),
+    /// The group coordinator appends this marker once its state is loaded.
+    ForGroups(Rc<GroupLog>, MarkerWrite),
+    Appended {
+        hosted: Rc<HostedPartition>,
+        end: Offset,
+        failures: u64,
+    },
+}
+
 async fn write_owned_markers(
     shard: Rc<Shard>,
-    marker: (Marker, i64),
-    partitions: Vec<TopicPartition>,
-    writer: MarkerOrigin,
-) -> Vec<(TopicPartition, Result<(), ErrorCode>)> {
-    let admit = |hosted: &HostedPartition, ()| match writer {
+    writes: Vec<(TopicPartition, MarkerWrite)>,
+) -> Vec<Result<(), ErrorCode>> {
+    let admit = |hosted: &HostedPartition, MarkerWrite { marker, writer, .. }| match writer {
         MarkerOrigin::Operator | MarkerOrigin::Recovery(_) => Ok(()),
-        _ => hosted.admit_marker(&marker.0, writer),
+        _ => hosted.admit_marker(&marker, writer),
     };
-    until_admitted(&shard, partitions.iter().map(|id| (*id, ())), admit).await;
-    // The markers of data partitions are all appended before the first wait, so that they share one
-    // fsync.
-    let (mut begun, mut groups, mut results) = (Vec::new(), Vec::new(), Vec::new());
-    for id in partitions {
-        if shard.hosted(id).is_some_and(|it| admit(&it, ()) == Err(ErrorCode::InvalidProducerEpoch))
+    until_admitted(&shard, writes.iter().copied(), admit).await;
+    let begin = |id, write: MarkerWrite| {
+        let hosted = shard.hosted(id);
+        if hosted
+            .as_ref()
+            .is_some_and(|it| admit(it, write) == Err(ErrorCode::InvalidProducerEpoch))
         {
             // The marker is not for the undecided transaction, and the coordinator must get past it.
-            results.push((id, Ok(())));
-            continue;
+            return Ok(BegunMarker::Done(Ok(())));
         }
         if let Some(log) = shard.coordinator::<GroupLog>(id) {
-            groups.push((id, log));
-            continue;
+            return Ok(BegunMarker::ForGroups(log, write));
         }
-        let Some(hosted) = shard.hosted(id) else {
-            results.push((id, Err(shard.unavailable_error(id))));
-            continue;
-        };
-        match hosted.append_marker(&shard, (&marker.0, marker.1), writer) {
-            Ok(end) => begun.push((id, hosted.failures(), hosted, end)),
-            Err(error) => results.push((id, Err(error))),
-        }
+        let hosted = hosted.ok_or_else(|| shard.unavailable_error(id))?;
+        let end = hosted.append_marker(&shard, (&write.marker, write.decided_ms), write.writer)?;
+        Ok(BegunMarker::Appended { failures: hosted.failures(), hosted, end })
+    };
+    // The markers of data partitions are all appended before the first wait, so that they share one
+    // fsync.
+    let (mut begun, mut slice) = (Vec::new(), Slice::begin());
+    for (id, write) in writes {
+        begun.push(begin(id, write).unwrap_or_else(|error| BegunMarker::Done(Err(error))));
+        slice.yield_if_over().await;
     }
     // A partition's ISR can stay too small indefinitely, and must not block the results of the
     // other partitions.
     let deadline = shard.image().has_peers().then(|| clock::now() + MARKER_COMMIT_TIMEOUT);
-    let in_time = |result: Option<_>| result.unwrap_or(Err(ErrorCode::RequestTimedOut));
-    for (id, log) in groups {
-        let marked = timer::before(deadline, log.write_marker(&shard, marker, writer));
-        results.push((id, in_time(marked.await)));
-    }
-    for (id, failures, hosted, end) in begun {
-        let committed = timer::before(deadline, hosted.until_committed(end, failures));
-        results.push((id, in_time(committed.await)));
-    }
-    results
+    let commit = async |begun| match begun {
+        BegunMarker::Done(result) => result,
+        BegunMarker::ForGroups(log, MarkerWrite { marker, decided_ms, writer }) => {
+            log.write_marker(&shard, (marker, decided_ms), writer).await
+        }
+        BegunMarker::Appended { hosted, end, failures } => {
+            hosted.until_committed(end, failures).await
+        }
+    };
+    let in_time = async |begun| {
+        timer::before(deadline, commit(begun)).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
+    };
+    overlap(begun, CONCURRENT_COMMITS, in_time).await
 }
 
 /// Waits until the transaction's markers are written, for at most `END_TXN_WAIT`.

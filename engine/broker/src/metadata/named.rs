@@ -3,36 +3,54 @@
 
 use runtime::Slice;
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hash;
 
 /// The number of keys between two checks of the time slice. A request may have 100,000.
 const KEYS_PER_CLOCK_CHECK: usize = 500;
 
-/// The distinct keys, in the order of first occurrence.
-pub(crate) async fn distinct<K: Ord + Clone>(keys: impl IntoIterator<Item = K>) -> Vec<K> {
-    let (mut seen, mut once, mut slice) = (BTreeSet::new(), Vec::new(), Slice::begin());
-    for (place, key) in keys.into_iter().enumerate() {
-        if seen.insert(key.clone()) {
-            once.push(key);
-        }
-        if place % KEYS_PER_CLOCK_CHECK == KEYS_PER_CLOCK_CHECK - 1 {
+/// Whether each key occurs for the first time.
+async fn first_occurrences<K: Hash + Eq>(keys: impl ExactSizeIterator<Item = K>) -> Vec<bool> {
+    // Clients choose the keys, so the hash function needs a secret. The set is never iterated.
+    #[allow(clippy::disallowed_types)]
+    let mut seen = std::collections::HashSet::with_capacity(keys.len());
+    let (mut is_first, mut slice) = (Vec::with_capacity(keys.len()), Slice::begin());
+    for key in keys {
+        is_first.push(seen.insert(key));
+        if is_first.len().is_multiple_of(KEYS_PER_CLOCK_CHECK) {
             slice.yield_if_over().await;
         }
     }
-    once
+    is_first
+}
+
+/// The distinct keys, in the order of first occurrence.
+pub(crate) async fn distinct<K: Hash + Ord>(keys: impl IntoIterator<Item = K>) -> Vec<K> {
+    distinct_by(keys.into_iter().collect(), |key| key).await
+}
+
+/// The first element with each key, in their order.
+pub(crate) async fn distinct_by<T, K: Hash + Ord>(
+    mut elements: Vec<T>,
+    key: fn(&T) -> &K,
+) -> Vec<T> {
+    if !elements.is_sorted_by(|a, b| key(a) < key(b)) {
+        let mut is_first = first_occurrences(elements.iter().map(key)).await.into_iter();
+        elements.retain(|_| is_first.next() == Some(true));
+    }
+    elements
 }
 
 /// The keys that occur more than once.
-pub(crate) async fn repeated<K: Ord + Clone>(keys: impl IntoIterator<Item = K>) -> BTreeSet<K> {
-    let (mut seen, mut repeated, mut slice) = (BTreeSet::new(), BTreeSet::new(), Slice::begin());
-    for (place, key) in keys.into_iter().enumerate() {
-        if !seen.insert(key.clone()) {
-            repeated.insert(key);
-        }
-        if place % KEYS_PER_CLOCK_CHECK == KEYS_PER_CLOCK_CHECK - 1 {
-            slice.yield_if_over().await;
-        }
+pub(crate) async fn repeated<K: Hash + Ord>(keys: impl IntoIterator<Item = K>) -> BTreeSet<K> {
+    let keys = Vec::from_iter(keys);
+    if keys.is_sorted_by(|a, b| a < b) {
+        return BTreeSet::new();
     }
-    repeated
+    let is_first = first_occurrences(keys.iter()).await;
+    keys.into_iter()
+        .zip(is_first)
+        .filter_map(|(key, is_first)| (!is_first).then_some(key))
+        .collect()
 }
 
 /// Merges duplicate topics and removes duplicate partitions, in the order of first occurrence.
@@ -58,8 +76,7 @@ pub(crate) async fn distinct_partitions(
         if place % KEYS_PER_CLOCK_CHECK == KEYS_PER_CLOCK_CHECK - 1 {
             slice.yield_if_over().await;
         }
-        let mut seen = BTreeSet::new();
-        partitions.retain(|partition| seen.insert(*partition));
+        *partitions = distinct(std::mem::take(partitions)).await;
     }
     merged
 }

@@ -31,18 +31,12 @@ impl Shard {
     }
 
     async fn call_erased(self: &Rc<Self>, to: usize, body: Body) -> Box<dyn Any> {
+        if to == self.id() {
+            let body = body(Rc::clone(self));
+            return self.complete_erased(Box::pin(async { body.await as Box<dyn Any> })).await;
+        }
         let (place, from, client) = (self.calls.open(), self.id(), running_client());
         let id = place.id();
-        if to == from {
-            let body = body(Rc::clone(self));
-            let back = Rc::clone(self);
-            let task = async move {
-                let output = body.await;
-                back.calls.deliver(id, output);
-            };
-            spawn_for(client, Box::pin(task));
-            return place.await;
-        }
         self.mailbox.until_room().await;
         self.mailbox.send(
             to,
@@ -58,6 +52,27 @@ impl Shard {
                 spawn_for(client, Box::pin(task));
             })),
         );
+        place.await
+    }
+
+    /// Runs `work` on this shard and returns its result. `work` completes even if the caller is
+    /// dropped.
+    pub(crate) async fn complete<T: 'static>(
+        self: &Rc<Self>,
+        work: impl Future<Output = T> + 'static,
+    ) -> T {
+        let work = Box::pin(async { Box::new(work.await) as Box<dyn Any> });
+        *self.complete_erased(work).await.downcast().expect("the output has the work's type")
+    }
+
+    async fn complete_erased(self: &Rc<Self>, work: BoxedFuture<Box<dyn Any>>) -> Box<dyn Any> {
+        let (place, back) = (self.calls.open(), Rc::clone(self));
+        let id = place.id();
+        let task = async move {
+            let output = work.await;
+            back.calls.deliver(id, output);
+        };
+        spawn_for(running_client(), Box::pin(task));
         place.await
     }
 

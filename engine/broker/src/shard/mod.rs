@@ -14,6 +14,7 @@ mod dynamic_settings;
 pub(crate) mod fetch_state;
 pub(crate) mod handover;
 pub(crate) mod hosted_changes;
+pub(crate) mod lists;
 mod losses;
 pub(crate) mod membership;
 mod metadata_changes;

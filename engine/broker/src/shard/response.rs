@@ -3,12 +3,15 @@
 use crate::network::memory::HeldResponse;
 use crate::network::request::{Request, ResponseTo};
 use crate::shard::shard::Shard;
+use model::ErrorCode;
 use model::limits::ANSWER_BYTES_MAX;
 use runtime::Slice;
 use runtime::budget::{Budget, Held};
 use runtime::buffer::SharedBytes;
 use runtime::page_cache::FileRange;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use wire::messages::Message;
 use wire::{WireError, header};
 
@@ -69,12 +72,76 @@ impl ResponseSize {
         if bytes > ANSWER_BYTES_MAX {
             return Err(WireError::AnswerTooLarge);
         }
-        if bytes > LARGE_RESPONSE_BYTES && self.place.is_none() {
-            self.place = Some(self.held.acquire_slot(&self.lane).await.ok_or(WireError::NoMemory)?);
+        if bytes > self.limit() {
+            self.acquire_permit().await?;
         }
         self.held.set(bytes);
         self.slice.yield_if_over().await;
         Ok(())
+    }
+
+    /// The size to which the response can grow without waiting for a permit.
+    fn limit(&self) -> usize {
+        if self.place.is_some() { ANSWER_BYTES_MAX } else { LARGE_RESPONSE_BYTES }
+    }
+
+    async fn acquire_permit(&mut self) -> Result<(), WireError> {
+        self.place = Some(self.held.acquire_slot(&self.lane).await.ok_or(WireError::NoMemory)?);
+        Ok(())
+    }
+
+    /// Runs `build`, in which other shards create parts of the response within an `Allowance`, and
+    /// adds their size. If the response turns out to be large, `build` stops early, and runs once
+    /// more after the response has a permit. It must therefore be idempotent.
+    ///
+    /// # Errors
+    /// As for `add`.
+    pub(crate) async fn add_built<T>(
+        &mut self,
+        build: impl AsyncFn(Allowance) -> T,
+    ) -> Result<T, WireError> {
+        loop {
+            let bytes = self.limit().saturating_sub(self.held.bytes());
+            let allowance = Allowance { bytes, spent: Arc::default() };
+            let built = build(allowance.clone()).await;
+            if !allowance.is_exceeded() {
+                self.add(allowance.spent.load(Ordering::Relaxed)).await?;
+                return Ok(built);
+            }
+            drop(built);
+            if self.place.is_some() {
+                return Err(WireError::AnswerTooLarge);
+            }
+            self.acquire_permit().await?;
+        }
+    }
+}
+
+/// The memory that all shards together may use for the parts of one response.
+#[derive(Clone)]
+pub(crate) struct Allowance {
+    bytes: usize,
+    spent: Arc<AtomicUsize>,
+}
+
+impl Allowance {
+    fn is_exceeded(&self) -> bool {
+        self.spent.load(Ordering::Relaxed) > self.bytes
+    }
+
+    /// Creates a part, and counts its size. Once the allowance is exceeded, it returns an error
+    /// instead, which no client sees: `ResponseSize::add_built` discards all parts.
+    pub(crate) fn spend<T>(
+        &self,
+        create: impl FnOnce() -> T,
+        bytes_of: impl FnOnce(&T) -> usize,
+    ) -> Result<T, ErrorCode> {
+        if self.is_exceeded() {
+            return Err(ErrorCode::UnknownServerError);
+        }
+        let part = create();
+        self.spent.fetch_add(bytes_of(&part), Ordering::Relaxed);
+        Ok(part)
     }
 }
 

@@ -4,43 +4,39 @@
 //! coordinator has persisted it. If that fails, the state is reloaded: records may be redelivered,
 //! but none is lost.
 
-use crate::cluster::peers::{self, remote_leader};
-use crate::coordinators::groups::partition_for_group;
-use crate::coordinators::share_coordinator;
-use crate::coordinators::state_log::{StepContext, step_at};
+use crate::coordinators::share_coordinator::{self, is_coordinator_error};
 use crate::fetch::pending_requests::Token;
 use crate::observe::partition_log::with_remedy;
 use crate::partitions::hosted_partition::HostedPartition;
-use crate::remote_storage::{lookup, reads};
+use crate::remote_storage::reads;
+use crate::shard::lists::{CONCURRENT_READS, unless_failed};
 use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use crate::shard::shared_partition::{Changed, LoadState, SharedPartition};
 use crate::share_groups::batch_scan::Scanned;
+use crate::share_groups::loading::{forget_if_reset, load};
 use crate::share_groups::maintenance::{
-    key_of, limits_of, now_ms, on_state_change, rules_of, start_lock_timer, write_dead_letters,
+    limits_of, now_ms, on_state_change, rules_of, start_lock_timer,
 };
 use config::logging::event;
-use coordinator::{DeliveryBatch, GroupCoordinator, ShareState, ShareStateUpdate};
-use metadata::group_settings::{ShareRules, ShareStart};
+use coordinator::SharePartitionKey;
+use metadata::group_settings::ShareRules;
 use model::ProducerId;
-use model::{ErrorCode, Offset, TopicPartition};
+use model::{ErrorCode, Offset, PartitionIndex, TopicPartition};
 use partition::Aborted;
 use runtime::buffer::SharedBytes;
 use runtime::clock;
 use runtime::{spawn, timer};
 use share_partition::{
     AcknowledgeError, AcknowledgeType, AcknowledgedRecords, AcquireLimits, AcquiredRecords,
-    DeliveryState, FoundBatch, MemberId, PersistentState, SharePartition, StateBatch,
+    FoundBatch, MemberId,
 };
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 use storage::Read;
-use wire::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 
-/// The backoff after a failed load of share state.
-const RETRY: Duration = Duration::from_secs(1);
 /// The maximum time that a fetch spends checking cached share state against the share coordinators.
 const REVALIDATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The size of a fetch's first read of a partition. The records that it returns determine
@@ -148,18 +144,24 @@ pub(crate) async fn serve(
     let member = MemberId::from(request.member.as_str());
     let rules = rules_of(&owner, &request.group);
     let (mut all, mut pending_writes) = (Vec::new(), Vec::new());
-    let compares_until = request.revalidates.then(|| clock::now() + REVALIDATION_TIMEOUT);
-    for (id, acknowledged) in std::mem::take(&mut request.partitions) {
-        let is_known = || owner.share_partitions.find(id, &request.group).is_some();
+    let mut partitions = std::mem::take(&mut request.partitions);
+    partitions.retain(|(id, acknowledged)| {
+        let is_known = || owner.share_partitions.find(*id, &request.group).is_some();
+        request.take.is_some() || !acknowledged.is_empty() || is_known()
+    });
+    let ids = Vec::from_iter(partitions.iter().map(|(id, _)| *id));
+    if request.revalidates {
+        let compared = Box::pin(forget_if_reset(&owner, &request.group, &ids));
+        timer::before(Some(clock::now() + REVALIDATION_TIMEOUT), compared).await;
+    }
+    let failed_loads = load(&owner, &request.group, &ids).await;
+    for (id, acknowledged) in partitions {
         let mut given = SharePartitionResult::nothing(id, ErrorCode::None);
-        if request.take.is_none() && acknowledged.is_empty() && !is_known() {
-            continue;
-        }
-        if compares_until.is_some_and(|at| clock::now() < at) {
-            timer::before(compares_until, Box::pin(forget_if_reset(&owner, id, &request.group)))
-                .await;
-        }
-        let work = match Work::open(&owner, id, &request.group, rules).await {
+        let opened = match failed_loads.get(&id) {
+            Some(error) => Err(*error),
+            None => Work::open(&owner, id, &request.group, rules).await,
+        };
+        let work = match opened {
             Ok(work) => work,
             Err(error) => {
                 // The Java consumer cannot recover from a coordinator error here, so it gets an
@@ -200,37 +202,6 @@ pub(crate) async fn serve(
     all
 }
 
-/// Discards the cached state if the share coordinator's state has been reset. An empty group's
-/// offsets are altered at its coordinator, which does not notify leaders on other brokers.
-async fn forget_if_reset(owner: &Rc<Shard>, id: TopicPartition, group: &str) {
-    let Some(known) = owner.share_partitions.find(id, group) else { return };
-    let (before, is_kept) = (known.last_change(), known.unpersisted_changes().is_none());
-    if known.loading.get() != LoadState::Loaded {
-        return;
-    }
-    let Ok(state) = share_coordinator::summary(owner, &key_of(group, id)).await else { return };
-    // A deleted state restarts its epochs, so the start offsets are also compared if no write is in
-    // progress.
-    let is_calm = is_kept && known.last_change() == before;
-    let is_same = state.is_some_and(|state| {
-        state.state_epoch == known.state_epoch.get()
-            && (!is_calm || state.start_offset == known.persisted_start.get())
-    });
-    if !is_same && !known.is_unloaded_since(before) {
-        owner.share_partitions.remove(id, group);
-    }
-}
-
-/// Whether the error means that a coordinator is moving or loading.
-fn is_coordinator_error(error: ErrorCode) -> bool {
-    matches!(
-        error,
-        ErrorCode::CoordinatorNotAvailable
-            | ErrorCode::CoordinatorLoadInProgress
-            | ErrorCode::NotCoordinator
-    )
-}
-
 impl<'a> Work<'a> {
     async fn open(
         owner: &'a Rc<Shard>,
@@ -255,29 +226,8 @@ impl<'a> Work<'a> {
                     return Err(ErrorCode::CoordinatorNotAvailable);
                 }
                 LoadState::Unloaded { .. } => {
-                    shared.loading.set(LoadState::Loading);
-                    let read = read_state(owner, &hosted, &shared).await;
-                    match read {
-                        // The share partition was discarded during the load, and another broker may
-                        // lead now.
-                        _ if shared.loading.get() != LoadState::Loading => {}
-                        Ok((window, state_epoch)) => {
-                            *shared.window.borrow_mut() = window;
-                            shared.state_epoch.set(state_epoch);
-                            shared.loading.set(LoadState::Loaded);
-                            shared.changed.notify();
-                            write_dead_letters(owner, &hosted, &shared);
-                        }
-                        Err(ErrorCode::GroupIdNotFound) => {
-                            // Clients can send arbitrary group IDs, which must not leave entries
-                            // behind.
-                            owner.share_partitions.remove(id, group);
-                            return Err(ErrorCode::GroupIdNotFound);
-                        }
-                        Err(error) => {
-                            shared.unload(clock::now() + RETRY);
-                            return Err(error);
-                        }
+                    if let Some(error) = load(owner, group, &[id]).await.remove(&id) {
+                        return Err(error);
                     }
                 }
             }
@@ -485,115 +435,6 @@ impl<'a> Work<'a> {
     }
 }
 
-/// Loads the state and its epoch from the share coordinator. If there is no start offset yet, it
-/// chooses and persists one.
-async fn read_state(
-    owner: &Rc<Shard>,
-    hosted: &Rc<HostedPartition>,
-    shared: &SharedPartition,
-) -> Result<(SharePartition, i32), ErrorCode> {
-    let (group, id) = (shared.group.to_string(), shared.id);
-    // An unknown group must not create state. In a cluster the group coordinator may be remote, so
-    // it stores the start offset in the share state instead.
-    let begins_with_all = match owner.image().has_peers() {
-        true => false,
-        false => {
-            let step = step_at::<GroupCoordinator, _>(owner, &shared.group, move |_, groups, _| {
-                groups.share_starts_at_earliest(&group, id.topic_id, id.partition.0)
-            });
-            step.await?.ok_or(ErrorCode::GroupIdNotFound)?
-        }
-    };
-    let (key, leader_epoch) = (key_of(&shared.group, id), hosted.leader.borrow().epoch().0);
-    let state = share_coordinator::read(owner, &key, leader_epoch).await?;
-    if state.is_none() && owner.image().has_peers() {
-        // The group may date from before this broker formed a cluster, and so have no initialized
-        // state.
-        check_subscription(owner, &shared.group, id).await?;
-    }
-    let state = state.unwrap_or(ShareState { start_offset: -1, ..Default::default() });
-    let rules = rules_of(owner, &shared.group);
-    if state.start_offset >= 0 {
-        let window = SharePartition::restore(&kept_of(&state), &limits_of(&rules));
-        shared.persisted_start.set(state.start_offset);
-        return Ok((window, state.state_epoch));
-    }
-    let start = if begins_with_all { ShareStart::Earliest } else { rules.start };
-    let start = first_offset(owner, hosted, start).await?;
-    let update = ShareStateUpdate {
-        state_epoch: state.state_epoch,
-        leader_epoch,
-        start_offset: start.0,
-        completed: 0,
-        batches: Vec::new(),
-    };
-    share_coordinator::write(owner, &key, &update).await?;
-    shared.persisted_start.set(start.0);
-    Ok((SharePartition::new(start), state.state_epoch))
-}
-
-/// Checks with the group coordinator, on any broker, that a member subscribes to the partition's
-/// topic. Otherwise nothing would ever delete the new state.
-async fn check_subscription(
-    owner: &Rc<Shard>,
-    group: &str,
-    id: TopicPartition,
-) -> Result<(), ErrorCode> {
-    let (home, name) = (partition_for_group(owner, group).await?, group.to_owned());
-    let described = match remote_leader(owner, home) {
-        None => {
-            let describe = move |here: StepContext<'_>, groups: &mut GroupCoordinator, _| {
-                groups.describe_share_group(&name, &here.topics())
-            };
-            Some(step_at(owner, group, describe).await?)
-        }
-        Some(broker) => {
-            let request = ShareGroupDescribeRequest { group_ids: vec![name], ..Default::default() };
-            let response = peers::send::<_, ShareGroupDescribeResponse>(owner, broker, &request, 1);
-            response.await.ok().and_then(|mut response| response.groups.pop())
-        }
-    };
-    let (described, image) = (described.ok_or(ErrorCode::CoordinatorNotAvailable)?, owner.image());
-    let name = image.by_id.get(&id.topic_id).map(|topic| &*topic.name);
-    let mut wanted = described.members.iter().flat_map(|member| &member.subscribed_topic_names);
-    match ErrorCode::from_code(described.error_code) {
-        ErrorCode::None if wanted.any(|topic| Some(topic.as_str()) == name) => Ok(()),
-        ErrorCode::None => Err(ErrorCode::GroupIdNotFound),
-        error => Err(error),
-    }
-}
-
-/// Resolves a group's initial start offset in a partition.
-async fn first_offset(
-    owner: &Rc<Shard>,
-    hosted: &HostedPartition,
-    start: ShareStart,
-) -> Result<Offset, ErrorCode> {
-    let (log_start, end) = {
-        let leader = hosted.leader.borrow();
-        (leader.log_start(), leader.high_watermark())
-    };
-    let since = match start {
-        ShareStart::Latest => return Ok(end),
-        ShareStart::Earliest => return Ok(log_start),
-        ShareStart::Since(ms) => clock::unix_ms().saturating_sub(ms),
-    };
-    let found = Box::pin(lookup::find_timestamp(owner, hosted, since, end)).await;
-    let found = found.map_err(|_| ErrorCode::KafkaStorageError)?;
-    Ok(found.map_or(end, |found| found.offset))
-}
-
-fn kept_of(state: &ShareState) -> PersistentState {
-    let batch = |batch: &DeliveryBatch| StateBatch {
-        first: Offset(batch.first_offset),
-        last: Offset(batch.last_offset),
-        state: DeliveryState::from_code(batch.delivery_state),
-        deliveries: batch.delivery_count,
-    };
-    let start = Offset(state.start_offset);
-    PersistentState { start, batches: state.batches.iter().map(batch).collect() }
-}
-
 /// Releases the records that the members on a closed connection have acquired.
 pub(crate) fn on_closed(shard: &Rc<Shard>, peer: SocketAddr) {
     for (member, partitions) in shard.share_sessions.on_closed(peer) {
@@ -635,21 +476,38 @@ pub(crate) async fn serve_on_owners(
     given
 }
 
-/// Resets an empty group's start offset in a partition, or deletes the state if `start` is `None`.
-pub(crate) async fn reset_state(
+/// Sets the start offsets of empty groups in these share partitions.
+pub(crate) async fn reset_states(
     shard: &Rc<Shard>,
-    group: &str,
-    id: TopicPartition,
-    start: Option<i64>,
-) -> Result<(), ErrorCode> {
-    let key = key_of(group, id);
-    match start {
-        Some(start) => share_coordinator::initialize(shard, &key, start).await?,
-        None => share_coordinator::delete(shard, &key).await?,
-    }
-    let group = group.to_owned();
-    shard
-        .call_owner(id, move |owner| async move { owner.share_partitions.remove(id, &group) })
-        .await;
-    Ok(())
+    starts: Vec<(SharePartitionKey, i64)>,
+) -> Vec<Result<(), ErrorCode>> {
+    let keys = starts.iter().map(|(key, _)| key.clone()).collect();
+    forget_changed(shard, keys, share_coordinator::initialize(shard, starts, false).await).await
+}
+
+/// Deletes the states of empty groups in these share partitions.
+pub(crate) async fn delete_states(
+    shard: &Rc<Shard>,
+    keys: Vec<SharePartitionKey>,
+) -> Vec<Result<(), ErrorCode>> {
+    let results = share_coordinator::delete(shard, keys.clone()).await;
+    forget_changed(shard, keys, results).await
+}
+
+/// Discards this broker's cached state of each share partition whose change has succeeded.
+async fn forget_changed(
+    shard: &Rc<Shard>,
+    keys: Vec<SharePartitionKey>,
+    results: Vec<Result<(), ErrorCode>>,
+) -> Vec<Result<(), ErrorCode>> {
+    let changed = keys.into_iter().zip(results).map(|(key, result)| {
+        let id = TopicPartition { topic_id: key.topic, partition: PartitionIndex(key.partition) };
+        result.map(|()| (id, key.group))
+    });
+    let forget = async |owner: &Rc<Shard>, id, group: String| {
+        owner.share_partitions.remove(id, &group);
+        Ok(())
+    };
+    let on_owners = async |changed| shard.call_each(changed, CONCURRENT_READS, forget).await;
+    unless_failed(changed.collect(), on_owners).await
 }

@@ -92,9 +92,9 @@ fn persist(owner: &Rc<Shard>, hosted: &Rc<HostedPartition>, shared: &Rc<SharedPa
                 completed: i32::try_from(kept.completed()).unwrap_or(i32::MAX),
                 batches: kept.batches.iter().map(batch).collect(),
             };
-            match share_coordinator::write(&owner, &key, &update).await {
+            match share_coordinator::write(&owner, vec![(key.clone(), update)]).await[0] {
                 Ok(()) => {
-                    shared.persisted_start.set(update.start_offset);
+                    shared.persisted_start.set(kept.start.0);
                     shared.on_persisted(changes);
                 }
                 Err(error) => {

@@ -7,4 +7,5 @@
 pub(crate) mod acquisition;
 pub(crate) mod batch_scan;
 pub(crate) mod dead_letters;
+mod loading;
 pub(crate) mod maintenance;

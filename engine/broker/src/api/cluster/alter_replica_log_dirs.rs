@@ -9,6 +9,7 @@ use crate::shard::response::{ResponseSize, read};
 use auth::acl::Operation;
 use config::logging::event;
 use model::ErrorCode;
+use runtime::Slice;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use wire::WireError;
@@ -36,29 +37,34 @@ pub(crate) async fn handle(
             }
         }
     }
+    let mut moves = Vec::new();
+    for (name, partitions) in &wanted {
+        let topic = image.topic(name);
+        moves.extend(partitions.iter().map(|(index, dir)| {
+            let dir = may.and(dir.ok_or(ErrorCode::LogDirNotFound))?;
+            let id = topic.and_then(|topic| topic.partition(*index));
+            // Admin tools retry on this error, because the replica may be about to move to this
+            // broker.
+            Ok((id.ok_or(ErrorCode::ReplicaNotAvailable)?, dir))
+        }));
+        size.add(8 * partitions.len()).await?;
+    }
+    let (mut queued, mut slice) = (held.move_to_log_dirs(moves).await.into_iter(), Slice::begin());
     let mut results = Vec::new();
     for (name, partitions) in wanted {
-        let (topic, mut errors) = (image.topic(name), Vec::new());
-        for (index, dir) in partitions {
-            let begun = async {
-                let dir = may.and(dir.ok_or(ErrorCode::LogDirNotFound))?;
-                let id = topic.and_then(|topic| topic.partition(index));
-                // Admin tools retry on this error, because the replica may be about to move to this
-                // broker.
-                held.move_to_log_dir(id.ok_or(ErrorCode::ReplicaNotAvailable)?, dir).await?;
+        let mut errors = Vec::new();
+        for ((index, dir), result) in partitions.into_iter().zip(&mut queued) {
+            if let (Ok(()), Some(dir)) = (result, dir) {
                 let (partition, dir) = (format!("{name}-{index}"), dirs[dir].display());
-                admin_change(
-                    request,
-                    event!(
-                        "Assigned a replica to a log directory.",
-                        partition = partition,
-                        dir = dir
-                    ),
+                let text = event!(
+                    "Assigned a replica to a log directory.",
+                    partition = partition,
+                    dir = dir
                 );
-                Ok(())
-            };
-            errors.push((index, begun.await.err().unwrap_or(ErrorCode::None)));
-            size.add(8).await?;
+                admin_change(request, text);
+            }
+            errors.push((index, result.err().unwrap_or(ErrorCode::None)));
+            slice.yield_if_over().await;
         }
         results.push(TopicErrors::new(name, errors.into_iter()));
     }

@@ -2,7 +2,7 @@
 //! offsets, v10 timeout, v11 earliest offset pending upload (KIP-1023), which Kafka's followers use
 //! on their own initiative. A timestamp lookup finds the exact record within a batch.
 
-use crate::api::context::{Partitions, Tiers};
+use crate::api::context::{Owner, Partitions};
 use crate::metadata::named::repeated;
 use crate::network::request::Request;
 use crate::partitions::hosted_partition::HostedPartition;
@@ -13,7 +13,7 @@ use metadata::broker_settings::REMOTE_LOOKUP_TIMEOUT;
 use model::{ErrorCode, Offset};
 use remote_storage::failure::Failure;
 use runtime::clock::{self, Nanos};
-use runtime::timer;
+use runtime::{Slice, timer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use wire::WireError;
@@ -53,54 +53,54 @@ pub(crate) async fn handle(
         topic.partitions.iter().map(|requested| (*number, requested.partition_index))
     });
     let (repeated, mut reported) = (repeated(named).await, BTreeSet::new());
-    let mut topics = Vec::new();
-    for (topic, number) in body.topics.into_iter().zip(numbers) {
-        if let Err(error) = authorizer.topic(Operation::Describe, &topic.name) {
-            topics.push(topic_refused(topic, error));
-            continue;
-        }
-        let mut partitions = Vec::new();
-        for requested in topic.partitions {
-            let partition_index = requested.partition_index;
-            let key = (number, partition_index);
-            if repeated.contains(&key) {
-                if reported.insert(key) {
-                    let refused = refused(ErrorCode::InvalidRequest);
-                    partitions.push(ListOffsetsPartitionResponse { partition_index, ..refused });
-                }
-                continue;
-            }
-            let known = image.topic(&topic.name).and_then(|t| t.partition(partition_index));
-            let asks_log_end = asks_any_replica && requested.timestamp == LATEST;
-            let mut response = match known {
+    let (mut topics, mut lookups, mut slice) = (body.topics, Vec::new(), Slice::begin());
+    let mut authorized = Vec::new();
+    for (topic, number) in topics.iter_mut().zip(numbers) {
+        let (may, known) =
+            (authorizer.topic(Operation::Describe, &topic.name), image.topic(&topic.name));
+        let is_repeated = |index| may.is_ok() && repeated.contains(&(number, index));
+        // A repeated partition gets one error, at its first position.
+        topic.partitions.retain(|it| {
+            !is_repeated(it.partition_index) || reported.insert((number, it.partition_index))
+        });
+        lookups.extend(topic.partitions.iter().map(|requested| {
+            may?;
+            match known.and_then(|topic| topic.partition(requested.partition_index)) {
+                _ if is_repeated(requested.partition_index) => Err(ErrorCode::InvalidRequest),
                 _ if requested.timestamp < oldest_sentinel(request.version) => {
-                    refused(ErrorCode::UnsupportedVersion)
+                    Err(ErrorCode::UnsupportedVersion)
                 }
-                Some(id) if asks_any_replica && requested.timestamp == EARLIEST_LOCAL => {
-                    held.inspect_replica(id, local_start).await.unwrap_or_else(refused)
-                }
-                Some(id) => {
-                    let found = held.at_owner(id, move |tiers, hosted| async move {
-                        look_up_until(&tiers, &hosted, requested, reader, deadline).await
-                    });
-                    match found.await {
-                        Err(ErrorCode::NotLeaderOrFollower) if asks_log_end => {
-                            held.inspect_replica(id, log_end).await.unwrap_or_else(refused)
-                        }
-                        found => found.unwrap_or_else(refused),
-                    }
-                }
-                None => refused(ErrorCode::UnknownTopicOrPartition),
-            };
-            response.partition_index = partition_index;
-            partitions.push(downgrade_error(request.version, response));
-        }
+                Some(id) => Ok((id, requested.clone())),
+                None => Err(ErrorCode::UnknownTopicOrPartition),
+            }
+        }));
+        authorized.push(may.is_ok());
+        slice.yield_if_over().await;
+    }
+    let found =
+        held.look_up_each(lookups, async move |owner, id, requested: ListOffsetsPartition| match (
+            owner.leader(id),
+            requested.timestamp,
+        ) {
+            (_, EARLIEST_LOCAL) if asks_any_replica => Ok(local_start(&*owner.replica(id)?)),
+            (Err(ErrorCode::NotLeaderOrFollower), LATEST) if asks_any_replica => {
+                Ok(log_end(&*owner.replica(id)?))
+            }
+            (hosted, _) => Ok(look_up_until(owner, &*hosted?, requested, reader, deadline).await),
+        });
+    let mut found = found.await.into_iter();
+    let topic = |(topic, is_authorized): (ListOffsetsTopic, bool)| {
+        let partitions = topic.partitions.iter().zip(&mut found).map(|(requested, found)| {
+            let response = downgrade_error(request.version, found.unwrap_or_else(refused));
+            ListOffsetsPartitionResponse { partition_index: requested.partition_index, ..response }
+        });
+        let partitions = Vec::from_iter(partitions);
         // A topic is omitted if it lists no partitions, or only duplicates that were already
         // reported.
-        if !partitions.is_empty() {
-            topics.push(ListOffsetsTopicResponse { name: topic.name, partitions });
-        }
-    }
+        (!is_authorized || !partitions.is_empty())
+            .then_some(ListOffsetsTopicResponse { name: topic.name, partitions })
+    };
+    let topics = topics.into_iter().zip(authorized).filter_map(topic).collect();
     Ok(ListOffsetsResponse { topics, ..Default::default() })
 }
 
@@ -137,16 +137,6 @@ fn downgrade_error(
     response
 }
 
-/// A response with the same error for every requested partition of a topic.
-fn topic_refused(topic: ListOffsetsTopic, error: ErrorCode) -> ListOffsetsTopicResponse {
-    let partition = |requested: &ListOffsetsPartition| ListOffsetsPartitionResponse {
-        partition_index: requested.partition_index,
-        ..refused(error)
-    };
-    let partitions = topic.partitions.iter().map(partition).collect();
-    ListOffsetsTopicResponse { name: topic.name, partitions }
-}
-
 /// The lowest special timestamp that a version defines.
 fn oldest_sentinel(version: i16) -> i64 {
     match version {
@@ -165,20 +155,20 @@ fn refused(error: ErrorCode) -> ListOffsetsPartitionResponse {
 /// Looks up the requested offset of one partition. If the lookup may wait for the object store, it
 /// fails with REQUEST_TIMED_OUT at `deadline`.
 async fn look_up_until(
-    tiers: &Tiers,
+    owner: Owner<'_>,
     hosted: &HostedPartition,
     requested: ListOffsetsPartition,
     reader: (bool, bool),
     deadline: Nanos,
 ) -> ListOffsetsPartitionResponse {
-    let may_wait = hosted.tier.start().is_some() || tiers.is_tiered(hosted);
+    let may_wait = hosted.tier.start().is_some() || owner.is_tiered(hosted);
     let found =
-        timer::before(may_wait.then_some(deadline), look_up(tiers, hosted, requested, reader));
+        timer::before(may_wait.then_some(deadline), look_up(owner, hosted, requested, reader));
     found.await.unwrap_or_else(|| refused(ErrorCode::RequestTimedOut))
 }
 
 async fn look_up(
-    tiers: &Tiers,
+    owner: Owner<'_>,
     hosted: &HostedPartition,
     requested: ListOffsetsPartition,
     (read_committed, is_replica): (bool, bool),
@@ -212,12 +202,12 @@ async fn look_up(
         LATEST => return at(visible_end, None),
         EARLIEST => return at(log_start, None),
         // A Kafka follower would look for the earlier records in its own remote storage.
-        EARLIEST_LOCAL | EARLIEST_PENDING_UPLOAD if is_replica && tiers.is_tiered(hosted) => {
+        EARLIEST_LOCAL | EARLIEST_PENDING_UPLOAD if is_replica && owner.is_tiered(hosted) => {
             return at(log_start, None);
         }
         EARLIEST_LOCAL => return at(hosted.log.log_start().max(log_start), None),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
-            return match tiers.tiered_end(hosted).await {
+            return match owner.tiered_end(hosted).await {
                 Ok(Some(end)) => {
                     at(end.plus(-i64::from(requested.timestamp == LATEST_TIERED)), None)
                 }
@@ -225,7 +215,7 @@ async fn look_up(
                 Err(error) => failed(&hosted.name, &error),
             };
         }
-        MAX_TIMESTAMP => match tiers.max_timestamp(hosted).await {
+        MAX_TIMESTAMP => match owner.max_timestamp(hosted).await {
             Ok(timestamp) if timestamp >= 0 => timestamp,
             Ok(_) => return ListOffsetsPartitionResponse::default(),
             Err(error) => return failed(&hosted.name, &error),
@@ -233,7 +223,7 @@ async fn look_up(
         timestamp if timestamp >= 0 => timestamp,
         _ => return refused(ErrorCode::UnsupportedVersion),
     };
-    match tiers.find_timestamp(hosted, wanted, visible_end).await {
+    match owner.find_timestamp(hosted, wanted, visible_end).await {
         Ok(Some(found)) => at(found.offset, Some(found.timestamp)),
         Ok(None) => ListOffsetsPartitionResponse::default(),
         Err(error) => failed(&hosted.name, &error),

@@ -11,7 +11,7 @@ use runtime::Slice;
 use wire::WireError;
 use wire::messages::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
-    OffsetForLeaderPartition, OffsetForLeaderTopicResult,
+    OffsetForLeaderPartition, OffsetForLeaderTopic, OffsetForLeaderTopicResult,
 };
 
 pub(crate) async fn handle(
@@ -20,38 +20,35 @@ pub(crate) async fn handle(
 ) -> Result<OffsetForLeaderEpochResponse, WireError> {
     let body = read::<OffsetForLeaderEpochRequest>(request)?;
     let image = held.image();
-    let (mut topics, mut slice) = (Vec::new(), Slice::begin());
+    let (mut lookups, mut slice) = (Vec::new(), Slice::begin());
     let authorizer = held.authorizer(request);
     // Followers also send this request, and need only ClusterAction.
     let has_cluster_action = authorizer.may_on_cluster(Operation::ClusterAction);
     let is_session_expired = held.is_session_expired();
-    for topic in body.topics {
+    for topic in &body.topics {
         let may = if has_cluster_action {
             Ok(())
         } else {
             authorizer.topic(Operation::Describe, &topic.topic)
         };
-        // Unknown topics never wait for another shard, so the loop must yield here.
+        let known = image.topic(&topic.topic);
+        lookups.extend(topic.partitions.iter().map(|requested| {
+            let id = known.and_then(|topic| topic.partition(requested.partition));
+            Ok((may.and(id.ok_or(ErrorCode::UnknownTopicOrPartition))?, requested.clone()))
+        }));
         slice.yield_if_over().await;
-        let mut partitions = Vec::new();
-        for requested in topic.partitions {
-            let known = image.topic(&topic.topic).and_then(|t| t.partition(requested.partition));
-            let index = requested.partition;
-            let mut response = match known {
-                _ if may.is_err() => refused(may.unwrap_err()),
-                Some(id) => {
-                    let found = held.at(id, move |hosted, _| async move {
-                        Ok(look_up(&hosted, requested, is_session_expired))
-                    });
-                    found.await.unwrap_or_else(refused)
-                }
-                None => refused(ErrorCode::UnknownTopicOrPartition),
-            };
-            response.partition = index;
-            partitions.push(response);
-        }
-        topics.push(OffsetForLeaderTopicResult { topic: topic.topic, partitions });
     }
+    let found = held.look_up_each(lookups, async move |owner, id, requested| {
+        Ok(look_up(&*owner.leader(id)?, requested, is_session_expired))
+    });
+    let mut found = found.await.into_iter();
+    let topic = |topic: OffsetForLeaderTopic| {
+        let partitions = topic.partitions.iter().zip(&mut found).map(|(requested, found)| {
+            EpochEndOffset { partition: requested.partition, ..found.unwrap_or_else(refused) }
+        });
+        OffsetForLeaderTopicResult { partitions: partitions.collect(), topic: topic.topic }
+    };
+    let topics = body.topics.into_iter().map(topic).collect();
     Ok(OffsetForLeaderEpochResponse { topics, ..Default::default() })
 }
 

@@ -51,6 +51,6 @@ impl GroupDescription for DescribedConsumerGroup {
             let assigned = assignment(&member.assignment) + assignment(&member.target_assignment);
             60 + texts + topics.sum::<usize>() + assigned
         };
-        100 + self.group_id.len() + self.members.iter().map(member).sum::<usize>()
+        self.members.iter().map(member).sum::<usize>()
     }
 }

@@ -4,12 +4,13 @@
 use crate::api::authorizer::Authorizer;
 use crate::api::context::Groups;
 use crate::api::groups::offset_commit::TOPIC_IDS_SINCE;
-use crate::metadata::named::{distinct, distinct_partitions};
+use crate::metadata::named::{distinct_by, distinct_partitions};
 use crate::network::request::Request;
-use crate::shard::response::{ResponseSize, read};
+use crate::shard::response::{Allowance, ResponseSize, read};
 use auth::acl::Operation;
 use model::{ErrorCode, TopicId};
-use std::collections::BTreeMap;
+use runtime::Slice;
+use std::sync::Arc;
 use wire::WireError;
 use wire::messages::{
     OffsetFetchGroup, OffsetFetchGroupResponse, OffsetFetchPartitionResponse, OffsetFetchRequest,
@@ -19,6 +20,8 @@ use wire::messages::{
 /// The first version with a group-level error code. In earlier versions, every partition carries
 /// the error.
 const GROUP_ERROR_SINCE: i16 = 2;
+/// The size of a group's entry in the response, without the group's ID and offsets.
+const ENTRY_BYTES: usize = 60;
 
 pub(crate) async fn handle(
     groups: Groups<'_>,
@@ -28,37 +31,30 @@ pub(crate) async fn handle(
     let body = read::<OffsetFetchRequest>(request)?;
     let authorizer = groups.authorizer(request);
     if request.version >= 8 {
-        let mut fetched = Vec::new();
-        let order = distinct(body.groups.iter().map(|group| group.group_id.clone())).await;
-        let mut by_id: BTreeMap<String, OffsetFetchGroup> = BTreeMap::new();
-        for group in body.groups {
-            by_id.entry(group.group_id.clone()).or_insert(group);
-        }
-        for mut group in order.iter().filter_map(|id| by_id.remove(id)) {
-            let by_id = request.version >= TOPIC_IDS_SINCE;
-            let unknown = if by_id { name_topics(groups, &mut group) } else { Vec::new() };
-            let mut found = fetch(groups, &authorizer, group, body.require_stable).await;
-            if by_id {
-                let image = groups.image();
-                for topic in &mut found.topics {
-                    topic.topic_id =
-                        image.topic(&topic.name).map_or(TopicId::ZERO, |known| known.id);
-                }
-                // A request for all topics omits those without an ID, which have been deleted.
-                found.topics.retain(|topic| topic.topic_id != TopicId::ZERO);
-                if found.error_code == 0 {
-                    found.topics.extend(unknown);
-                }
+        let by_id = request.version >= TOPIC_IDS_SINCE;
+        let mut requested = distinct_by(body.groups, |group| &group.group_id).await;
+        let unknown = requested.iter_mut().filter(|_| by_id).map(|it| name_topics(groups, it));
+        let unknown = Vec::from_iter(unknown);
+        let mut fetched = fetch(groups, &authorizer, requested, body.require_stable, size).await?;
+        let image = groups.image();
+        for (found, unknown) in fetched.iter_mut().zip(unknown) {
+            for topic in &mut found.topics {
+                topic.topic_id = image.topic(&topic.name).map_or(TopicId::ZERO, |known| known.id);
             }
-            size.add(bytes_of(&found)).await?;
-            fetched.push(found);
+            // A request for all topics omits those without an ID, which have been deleted.
+            found.topics.retain(|topic| topic.topic_id != TopicId::ZERO);
+            size.add(bytes_of(&unknown)).await?;
+            if found.error_code == 0 {
+                found.topics.extend(unknown);
+            }
         }
         return Ok(OffsetFetchResponse { groups: fetched, ..Default::default() });
     }
     let topics = body.topics.clone();
     let group =
         OffsetFetchGroup { group_id: body.group_id, topics: body.topics, ..Default::default() };
-    let mut found = fetch(groups, &authorizer, group, body.require_stable).await;
+    let mut found =
+        fetch(groups, &authorizer, vec![group], body.require_stable, size).await?.remove(0);
     if found.error_code != 0 && request.version < GROUP_ERROR_SINCE {
         found.topics = refused(topics.unwrap_or_default(), found.error_code);
     }
@@ -90,64 +86,84 @@ fn name_topics(groups: Groups<'_>, group: &mut OffsetFetchGroup) -> Vec<OffsetFe
 }
 
 /// The approximate size of a group's offsets in the response.
-fn bytes_of(group: &OffsetFetchGroupResponse) -> usize {
+fn bytes_of(topics: &[OffsetFetchTopicResponse]) -> usize {
     let partition = |partition: &OffsetFetchPartitionResponse| {
         24 + partition.metadata.as_ref().map_or(0, String::len)
     };
     let topic = |topic: &OffsetFetchTopicResponse| {
         10 + topic.name.len() + topic.partitions.iter().map(partition).sum::<usize>()
     };
-    20 + group.group_id.len() + group.topics.iter().map(topic).sum::<usize>()
+    topics.iter().map(topic).sum()
+}
+
+/// Removes duplicates and the topics that the principal may not describe from a group's request.
+/// Returns the error responses of those topics.
+async fn authorize(
+    authorizer: &Authorizer,
+    group: &mut OffsetFetchGroup,
+) -> Result<Vec<OffsetFetchTopicResponse>, ErrorCode> {
+    authorizer.group(Operation::Describe, &group.group_id)?;
+    let Some(mut topics) = group.topics.take() else { return Ok(Vec::new()) };
+    let hidden = authorizer.remove_denied(&mut topics, |authorizer, topic| {
+        authorizer.topic(Operation::Describe, &topic.name)
+    });
+    let topics = topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
+    let topic = |(name, partition_indexes)| OffsetFetchTopic {
+        name,
+        partition_indexes,
+        ..Default::default()
+    };
+    group.topics =
+        Some(distinct_partitions(topics.collect()).await.into_iter().map(topic).collect());
+    Ok(hidden.into_iter().flat_map(|(topic, error)| refused(vec![topic], error.code())).collect())
 }
 
 async fn fetch(
     groups: Groups<'_>,
     authorizer: &Authorizer,
-    mut group: OffsetFetchGroup,
+    mut requested: Vec<OffsetFetchGroup>,
     require_stable: bool,
-) -> OffsetFetchGroupResponse {
-    let group_id = group.group_id.clone();
-    if let Err(error) = authorizer.group(Operation::Describe, &group_id) {
-        let error_code = error.code();
-        return OffsetFetchGroupResponse { group_id, topics: Vec::new(), error_code };
+    size: &mut ResponseSize,
+) -> Result<Vec<OffsetFetchGroupResponse>, WireError> {
+    let mut hidden = Vec::with_capacity(requested.len());
+    for group in &mut requested {
+        let refused = authorize(authorizer, group).await;
+        size.add(ENTRY_BYTES + group.group_id.len() + refused.as_deref().map_or(0, bytes_of))
+            .await?;
+        hidden.push(refused);
     }
-    let sees = |authorizer: &Authorizer, name: &str| authorizer.topic(Operation::Describe, name);
-    let wants_all = group.topics.is_none();
-    let topics = group.topics.get_or_insert_default();
-    let hidden =
-        authorizer.remove_denied(topics, |authorizer, topic| sees(authorizer, &topic.name));
-    group.topics = group.topics.filter(|_| !wants_all);
-    if let Some(topics) = group.topics {
-        let topics = topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
-        let topic = |(name, partition_indexes)| OffsetFetchTopic {
-            name,
-            partition_indexes,
-            ..Default::default()
-        };
-        let once = distinct_partitions(topics.collect()).await;
-        group.topics = Some(once.into_iter().map(topic).collect());
-    }
-    let found = groups
-        .step(&group_id, move |_, coordinator, _| {
-            let member_id = group.member_id.as_deref();
-            coordinator.check_fetch(&group.group_id, member_id, group.member_epoch)?;
-            Ok(coordinator.fetch(&group.group_id, group.topics.as_deref(), require_stable))
-        })
-        .await
-        .flatten();
-    match found {
-        Ok(mut topics) => {
-            // A request for all topics gets only those that the principal may describe.
-            topics.retain(|topic| authorizer.may_describe_topic(&topic.name));
-            for (topic, error) in hidden {
-                topics.extend(refused(vec![topic], error.code()));
+    let requested = Arc::new(requested);
+    let look_up = async |allowance: Allowance| {
+        let wanted = requested.iter().zip(&hidden).enumerate().map(|(index, (group, may))| {
+            may.as_ref().map(|_| (group.group_id.clone(), index)).map_err(|error| *error)
+        });
+        let requested = Arc::clone(&requested);
+        let found = groups.step_each(wanted.collect(), move |_, coordinator, id, index: usize| {
+            let group = &requested[index];
+            coordinator.check_fetch(&id, group.member_id.as_deref(), group.member_epoch)?;
+            let fetch = || coordinator.fetch(&id, group.topics.as_deref(), require_stable);
+            allowance.spend(fetch, |topics| bytes_of(topics))
+        });
+        found.await
+    };
+    let found = size.add_built(look_up).await?;
+    let (mut responses, mut slice) = (Vec::with_capacity(found.len()), Slice::begin());
+    for ((group, found), hidden) in requested.iter().zip(found).zip(hidden) {
+        let group_id = group.group_id.clone();
+        responses.push(match found {
+            Ok(mut topics) => {
+                // A request for all topics gets only those that the principal may describe.
+                topics.retain(|topic| authorizer.may_describe_topic(&topic.name));
+                topics.extend(hidden.into_iter().flatten());
+                OffsetFetchGroupResponse { group_id, topics, error_code: 0 }
             }
-            OffsetFetchGroupResponse { group_id, topics, error_code: 0 }
-        }
-        Err(error) => {
-            OffsetFetchGroupResponse { group_id, topics: Vec::new(), error_code: error.code() }
-        }
+            Err(error) => {
+                OffsetFetchGroupResponse { group_id, topics: Vec::new(), error_code: error.code() }
+            }
+        });
+        slice.yield_if_over().await;
     }
+    Ok(responses)
 }
 
 fn refused(topics: Vec<OffsetFetchTopic>, error_code: i16) -> Vec<OffsetFetchTopicResponse> {

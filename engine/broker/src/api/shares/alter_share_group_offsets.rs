@@ -43,7 +43,7 @@ pub(crate) async fn handle(
         // No requested partition exists, so the group is not created.
         group => match shares.check_empty(group).await {
             Err(ErrorCode::GroupIdNotFound) if shares.could_be_share_group(group).await => Ok(()),
-            other => other,
+            other => other.map(drop),
         },
     };
     if let Err(error) = created {
@@ -51,22 +51,27 @@ pub(crate) async fn handle(
         response.error_message = Some(error.meaning().to_owned());
         return Ok(response);
     }
-    for topic in body.topics {
+    let mut starts = Vec::new();
+    for topic in &body.topics {
+        let (name, known) = (topic.topic_name.as_str(), image.topic(&topic.topic_name));
+        let may = authorizer.topic(Operation::Read, name);
+        starts.extend(topic.partitions.iter().map(|partition| {
+            may?;
+            match known.and_then(|topic| topic.partition(partition.partition_index)) {
+                None => Err(ErrorCode::UnknownTopicOrPartition),
+                Some(_) if partition.start_offset < 0 => Err(ErrorCode::InvalidRequest),
+                Some(id) => Ok((name, id, partition.start_offset)),
+            }
+        }));
         slice.yield_if_over().await;
+    }
+    let mut altered = shares.reset_start_offsets(&body.group_id, starts).await.into_iter();
+    for topic in body.topics {
         let known = image.topic(&topic.topic_name);
         let mut results = Vec::new();
-        for partition in topic.partitions {
+        for (partition, altered) in topic.partitions.into_iter().zip(&mut altered) {
+            slice.yield_if_over().await;
             let (index, start) = (partition.partition_index, partition.start_offset);
-            let place = known.and_then(|topic| topic.partition(index));
-            let may = authorizer.topic(Operation::Read, &topic.topic_name);
-            let altered = match place {
-                _ if may.is_err() => Err(may.unwrap_err()),
-                None => Err(ErrorCode::UnknownTopicOrPartition),
-                Some(_) if start < 0 => Err(ErrorCode::InvalidRequest),
-                Some(place) => {
-                    shares.reset_start_offset(&body.group_id, &topic.topic_name, place, start).await
-                }
-            };
             let error = altered.err();
             if error.is_none() {
                 log_reset(request, &body.group_id, (&topic.topic_name, index), start);

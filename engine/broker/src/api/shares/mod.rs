@@ -11,4 +11,5 @@ pub(crate) mod share_acknowledge;
 pub(crate) mod share_fetch;
 pub(crate) mod share_group_describe;
 pub(crate) mod share_group_heartbeat;
+mod state_results;
 pub(crate) mod write_share_group_state;

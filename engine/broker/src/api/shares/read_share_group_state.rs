@@ -2,7 +2,7 @@
 
 use crate::api::context::Shares;
 use crate::network::request::Request;
-use crate::shard::response::{ResponseSize, read};
+use crate::shard::response::{Allowance, ResponseSize, read};
 use coordinator::{DeliveryBatch, ShareState};
 use model::ErrorCode;
 use wire::WireError;
@@ -17,23 +17,26 @@ pub(crate) async fn handle(
     size: &mut ResponseSize,
 ) -> Result<ReadShareGroupStateResponse, WireError> {
     let body = read::<ReadShareGroupStateRequest>(request)?;
-    let mut results = Vec::new();
-    for topic in body.topics {
-        let mut partitions = Vec::new();
-        for one in topic.partitions {
-            let key = Shares::key(&body.group_id, topic.topic_id, one.partition);
-            let found = shares
-                .step(key, move |states, key, now| {
-                    states.read_and_fence(now, key, one.leader_epoch)
-                })
-                .await;
-            let shown = shown(one.partition, found);
-            size.add(40 + 20 * shown.state_batches.len()).await?;
-            partitions.push(shown);
-        }
-        results.push(ReadStateTopicResult { topic_id: topic.topic_id, partitions });
-    }
-    Ok(ReadShareGroupStateResponse { results })
+    size.add(body.topics.iter().map(|topic| 40 * topic.partitions.len()).sum()).await?;
+    let read = async |allowance: Allowance| {
+        let keyed = body.topics.iter().flat_map(|topic| {
+            let key = |partition| Shares::key(&body.group_id, topic.topic_id, partition);
+            topic.partitions.iter().map(move |one| (key(one.partition), one.leader_epoch))
+        });
+        let found = shares.step_each(keyed, move |states, key, now, leader_epoch| {
+            let bytes_of =
+                |state: &Option<ShareState>| state.as_ref().map_or(0, |it| 20 * it.batches.len());
+            allowance.spend(|| states.read_and_fence(now, key, leader_epoch), bytes_of)
+        });
+        found.await
+    };
+    let mut found = size.add_built(read).await?.into_iter();
+    let results = body.topics.iter().map(|topic| {
+        let found = topic.partitions.iter().zip(&mut found);
+        let partitions = found.map(|(one, found)| shown(one.partition, found)).collect();
+        ReadStateTopicResult { topic_id: topic.topic_id, partitions }
+    });
+    Ok(ReadShareGroupStateResponse { results: results.collect() })
 }
 
 fn shown(partition: i32, found: Result<Option<ShareState>, ErrorCode>) -> ReadStatePartitionResult {

@@ -15,37 +15,34 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<ReadShareGroupStateSummaryResponse, WireError> {
     let body = read::<ReadShareGroupStateSummaryRequest>(request)?;
-    let mut results = Vec::new();
-    for topic in body.topics {
-        let mut partitions = Vec::new();
-        for one in topic.partitions {
-            let partition = one.partition;
-            let key = Shares::key(&body.group_id, topic.topic_id, partition);
-            let nothing =
-                StateSummaryPartition { partition, start_offset: -1, ..Default::default() };
-            let found = shares.step(key, |states, key, _| {
-                let state = states.read(key)?;
-                Some((state.state_epoch, state.leader_epoch, state.start_offset, state.completed))
-            });
-            partitions.push(match found.await {
-                Ok(Some((state_epoch, leader_epoch, start_offset, delivery_complete_count))) => {
-                    StateSummaryPartition {
-                        state_epoch,
-                        leader_epoch,
-                        start_offset,
-                        delivery_complete_count,
-                        ..nothing
-                    }
-                }
-                Ok(None) => nothing,
+    let keyed = body.topics.iter().flat_map(|topic| {
+        let key = |partition| Shares::key(&body.group_id, topic.topic_id, partition);
+        topic.partitions.iter().map(move |one| (key(one.partition), ()))
+    });
+    let found = shares.step_each(keyed, |states, key, _, ()| {
+        Ok(states.read(key).map(|state| StateSummaryPartition {
+            state_epoch: state.state_epoch,
+            leader_epoch: state.leader_epoch,
+            start_offset: state.start_offset,
+            delivery_complete_count: state.completed,
+            ..Default::default()
+        }))
+    });
+    let mut found = found.await.into_iter();
+    let results = body.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().zip(&mut found).map(|(one, found)| {
+            let nothing = StateSummaryPartition { start_offset: -1, ..Default::default() };
+            let summary = match found {
+                Ok(found) => found.unwrap_or(nothing),
                 Err(error) => StateSummaryPartition {
                     error_code: error.code(),
                     error_message: Some(error.meaning().to_owned()),
                     ..nothing
                 },
-            });
-        }
-        results.push(StateSummaryTopic { topic_id: topic.topic_id, partitions });
-    }
-    Ok(ReadShareGroupStateSummaryResponse { results })
+            };
+            StateSummaryPartition { partition: one.partition, ..summary }
+        });
+        StateSummaryTopic { topic_id: topic.topic_id, partitions: partitions.collect() }
+    });
+    Ok(ReadShareGroupStateSummaryResponse { results: results.collect() })
 }

@@ -45,6 +45,6 @@ impl GroupDescription for DescribedShareGroup {
             let texts = member.member_id.len() + member.client_id.len() + member.client_host.len();
             60 + texts + topics.sum::<usize>() + assigned.sum::<usize>()
         };
-        100 + self.group_id.len() + self.members.iter().map(member).sum::<usize>()
+        self.members.iter().map(member).sum::<usize>()
     }
 }

@@ -2,15 +2,14 @@
 //! (KIP-1226).
 
 use crate::api::context::Shares;
+use crate::api::shares::state_results::topic_result;
 use crate::network::request::Request;
 use crate::shard::response::read;
 use coordinator::{DeliveryBatch, ShareStateUpdate};
-use model::ErrorCode;
 use std::collections::BTreeMap;
 use wire::WireError;
 use wire::messages::{
-    ShareStatePartitionResult, ShareStateTopicResult, WriteShareGroupStateRequest,
-    WriteShareGroupStateResponse,
+    WriteShareGroupStateRequest, WriteShareGroupStateResponse, WriteStatePartition,
 };
 
 pub(crate) async fn handle(
@@ -18,40 +17,36 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<WriteShareGroupStateResponse, WireError> {
     let body = read::<WriteShareGroupStateRequest>(request)?;
-    let mut results = Vec::new();
-    for topic in body.topics {
-        let mut failed = BTreeMap::new();
-        for one in &topic.partitions {
-            let key = Shares::key(&body.group_id, topic.topic_id, one.partition);
-            let batches = one.state_batches.iter().map(|batch| DeliveryBatch {
-                first_offset: batch.first_offset,
-                last_offset: batch.last_offset,
-                delivery_state: batch.delivery_state,
-                delivery_count: batch.delivery_count,
-            });
-            let update = ShareStateUpdate {
-                state_epoch: one.state_epoch,
-                leader_epoch: one.leader_epoch,
-                start_offset: one.start_offset,
-                completed: one.delivery_complete_count,
-                batches: batches.collect(),
-            };
-            let step =
-                shares.write_step(key, move |states, key, now| states.write(now, key, &update));
-            failed.extend(step.await.flatten().err().map(|error| (one.partition, error)));
-        }
+    let keyed = body.topics.iter().flat_map(|topic| {
+        let key = |partition| Shares::key(&body.group_id, topic.topic_id, partition);
+        topic.partitions.iter().map(move |one| (key(one.partition), update_of(one)))
+    });
+    let done = shares.write_each(keyed, |states, key, now, update| states.write(now, key, &update));
+    let mut done = done.await.into_iter();
+    let results = body.topics.iter().map(|topic| {
+        let indexes = topic.partitions.iter().map(|one| one.partition);
         // Kafka's leaders list a partition once per change, and apply its first result to all
         // changes. Every entry therefore reports any failure of its partition.
-        let result = |partition| {
-            let error = failed.get(&partition);
-            ShareStatePartitionResult {
-                partition,
-                error_code: error.unwrap_or(&ErrorCode::None).code(),
-                error_message: error.map(|error| error.meaning().to_owned()),
-            }
-        };
-        let partitions = topic.partitions.iter().map(|one| one.partition).map(result).collect();
-        results.push(ShareStateTopicResult { topic_id: topic.topic_id, partitions });
+        let failed: BTreeMap<_, _> =
+            indexes.clone().zip(&mut done).filter(|(_, result)| result.is_err()).collect();
+        let result = |index| (index, failed.get(&index).copied().unwrap_or(Ok(())));
+        topic_result(topic.topic_id, indexes.map(result))
+    });
+    Ok(WriteShareGroupStateResponse { results: results.collect() })
+}
+
+fn update_of(requested: &WriteStatePartition) -> ShareStateUpdate {
+    let batches = requested.state_batches.iter().map(|batch| DeliveryBatch {
+        first_offset: batch.first_offset,
+        last_offset: batch.last_offset,
+        delivery_state: batch.delivery_state,
+        delivery_count: batch.delivery_count,
+    });
+    ShareStateUpdate {
+        state_epoch: requested.state_epoch,
+        leader_epoch: requested.leader_epoch,
+        start_offset: requested.start_offset,
+        completed: requested.delivery_complete_count,
+        batches: batches.collect(),
     }
-    Ok(WriteShareGroupStateResponse { results })
 }

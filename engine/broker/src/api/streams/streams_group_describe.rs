@@ -67,6 +67,6 @@ impl GroupDescription for DescribedStreamsGroup {
             50 + internal + read.map(|name| 4 + name.len()).sum::<usize>()
         };
         let topology = subtopologies.flatten().map(names).sum::<usize>();
-        100 + self.group_id.len() + topology + self.members.iter().map(member).sum::<usize>()
+        topology + self.members.iter().map(member).sum::<usize>()
     }
 }

@@ -20,63 +20,50 @@ const PRODUCER_FENCED_SINCE: i16 = 2;
 /// The first version that partition leaders send on behalf of producers.
 const BETWEEN_BROKERS_SINCE: i16 = 4;
 const ABORTABLE_SINCE: i16 = 5;
-/// The number of a request's transactions that wait for their commits concurrently. Kafka's leaders
-/// batch all their producers into one request.
-const CONCURRENT_TRANSACTIONS: usize = 64;
 
+/// Serves partition leaders. Those of Kafka batch all their producers into one request.
 async fn for_leaders(
     transactions: Transactions<'_>,
     requested: Vec<AddPartitionsToTxnTransaction>,
 ) -> AddPartitionsToTxnResponse {
-    let mut results = vec![AddPartitionsToTxnResult::default(); requested.len()];
-    let (mut begun, mut slice) = (Vec::new(), Slice::begin());
-    for (one, result) in requested.into_iter().zip(&mut results) {
-        begun.push(async move { *result = for_leader(transactions, one).await });
-        if begun.len() == CONCURRENT_TRANSACTIONS {
-            runtime::all(std::mem::take(&mut begun)).await;
+    let (mut wanted, mut slice, image) = (Vec::new(), Slice::begin(), transactions.image());
+    for one in &requested {
+        let producer = Producer { id: ProducerId(one.producer_id), epoch: one.producer_epoch };
+        let mut partitions: Vec<(String, i32)> = Vec::new();
+        for topic in &one.topics {
+            partitions.extend(topic.partitions.iter().map(|index| (topic.name.clone(), *index)));
             slice.yield_if_over().await;
         }
+        // A partition that this broker does not know yet is rejected, because the coordinator would
+        // never send it a marker.
+        wanted.push(match partitions.iter().all(|(topic, index)| image.has(topic, *index)) {
+            true => Ok((one.transactional_id.clone(), (producer, one.verify_only, partitions))),
+            false => Err(ErrorCode::UnknownTopicOrPartition),
+        });
     }
-    runtime::all(begun).await;
-    AddPartitionsToTxnResponse { transactions: results, ..Default::default() }
-}
-
-async fn for_leader(
-    transactions: Transactions<'_>,
-    one: AddPartitionsToTxnTransaction,
-) -> AddPartitionsToTxnResult {
-    let (mut slice, image) = (Slice::begin(), transactions.image());
-    let producer = Producer { id: ProducerId(one.producer_id), epoch: one.producer_epoch };
-    let mut partitions: Vec<(String, i32)> = Vec::new();
-    for topic in &one.topics {
-        partitions.extend(topic.partitions.iter().map(|index| (topic.name.clone(), *index)));
-        slice.yield_if_over().await;
-    }
-    // A partition that this broker does not know yet is rejected, because the coordinator would
-    // never send it a marker.
-    let is_known = partitions.iter().all(|(topic, index)| image.has(topic, *index));
-    let (count, id) = (partitions.len(), one.transactional_id.clone());
-    let step = transactions.step(&one.transactional_id, move |_, coordinator, now| {
-        if one.verify_only {
+    let stepped = transactions.step_each(wanted, |coordinator, now, id, wanted| {
+        let (producer, verify_only, partitions) = wanted;
+        if verify_only {
             let verify = |partition| coordinator.verify(&id, producer, partition);
-            return partitions.iter().map(verify).collect();
+            return Ok(partitions.iter().map(verify).collect());
         }
-        let version = ClientVersion::V2;
-        vec![coordinator.add_partitions(now, &id, producer, &partitions, version); count]
+        coordinator.add_partitions(now, &id, producer, &partitions, ClientVersion::V2)?;
+        Ok(vec![Ok(()); partitions.len()])
     });
-    let stepped = match is_known {
-        true => step.await,
-        false => Err(ErrorCode::UnknownTopicOrPartition),
-    };
-    let results = stepped.unwrap_or_else(|error| vec![Err(error); count]);
-    let mut results = results.into_iter().map(|result| result.err().unwrap_or(ErrorCode::None));
-    let mut topics = Vec::new();
-    for topic in &one.topics {
-        let errors = topic.partitions.iter().copied().zip(&mut results);
-        topics.push(TopicErrors::new(&topic.name, errors));
-        slice.yield_if_over().await;
+    let mut results = Vec::new();
+    for (one, stepped) in requested.into_iter().zip(stepped.await) {
+        let count = one.topics.iter().map(|topic| topic.partitions.len()).sum();
+        let stepped = stepped.unwrap_or_else(|error| vec![Err(error); count]);
+        let mut errors = stepped.into_iter().map(|result| result.err().unwrap_or(ErrorCode::None));
+        let mut topics = Vec::new();
+        for topic in &one.topics {
+            let errors = topic.partitions.iter().copied().zip(&mut errors);
+            topics.push(TopicErrors::new(&topic.name, errors));
+            slice.yield_if_over().await;
+        }
+        results.push(AddPartitionsToTxnResult { transactional_id: one.transactional_id, topics });
     }
-    AddPartitionsToTxnResult { transactional_id: one.transactional_id.clone(), topics }
+    AddPartitionsToTxnResponse { transactions: results, ..Default::default() }
 }
 
 pub(crate) async fn handle(

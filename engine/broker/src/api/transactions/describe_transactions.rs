@@ -3,8 +3,9 @@
 use crate::api::context::Transactions;
 use crate::metadata::named::distinct;
 use crate::network::request::Request;
-use crate::shard::response::{ResponseSize, read};
+use crate::shard::response::{Allowance, ResponseSize, read};
 use auth::acl::Operation;
+use runtime::Slice;
 use wire::WireError;
 use wire::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, DescribedTransaction,
@@ -16,34 +17,36 @@ pub(crate) async fn handle(
     size: &mut ResponseSize,
 ) -> Result<DescribeTransactionsResponse, WireError> {
     let body = read::<DescribeTransactionsRequest>(request)?;
-    let mut transaction_states = Vec::new();
-    let authorizer = transactions.authorizer(request);
-    for id in distinct(body.transactional_ids).await {
-        if let Err(error) = authorizer.transactional_id(Operation::Describe, &id) {
-            let (error_code, transactional_id) = (error.code(), id);
-            transaction_states.push(DescribedTransaction {
-                error_code,
-                transactional_id,
-                ..Default::default()
-            });
-            continue;
-        }
-        let name = id.clone();
-        let found = transactions.step(&id, move |_, coordinator, _| coordinator.describe(&name));
-        let mut described = found.await.unwrap_or_else(|error| DescribedTransaction {
+    let (ids, authorizer) =
+        (distinct(body.transactional_ids).await, transactions.authorizer(request));
+    let mut wanted = Vec::new();
+    for id in &ids {
+        size.add(50 + id.len()).await?;
+        wanted
+            .push(authorizer.transactional_id(Operation::Describe, id).map(|()| (id.clone(), ())));
+    }
+    let describe = async |allowance: Allowance| {
+        let found = transactions.step_each(wanted.clone(), move |coordinator, _, id, ()| {
+            allowance.spend(|| coordinator.describe(&id), bytes_of_topics)
+        });
+        found.await
+    };
+    let (mut transaction_states, mut slice) = (Vec::new(), Slice::begin());
+    for (transactional_id, found) in ids.into_iter().zip(size.add_built(describe).await?) {
+        let mut described = found.unwrap_or_else(|error| DescribedTransaction {
             error_code: error.code(),
-            transactional_id: id,
+            transactional_id,
             ..Default::default()
         });
         // Topics that the principal may not describe are omitted.
         described.topics.retain(|one| authorizer.may_describe_topic(&one.topic));
-        let topics = described
-            .topics
-            .iter()
-            .map(|topic| 10 + topic.topic.len() + 4 * topic.partitions.len());
-        size.add(50 + described.transactional_id.len() + topics.sum::<usize>()).await?;
         transaction_states.push(described);
+        slice.yield_if_over().await;
     }
     let response = DescribeTransactionsResponse { transaction_states, ..Default::default() };
     Ok(response)
+}
+
+fn bytes_of_topics(described: &DescribedTransaction) -> usize {
+    described.topics.iter().map(|topic| 10 + topic.topic.len() + 4 * topic.partitions.len()).sum()
 }

@@ -3,47 +3,46 @@
 
 use crate::api::context::Partitions;
 use crate::api::request_log::{admin_change, is_from_broker};
+use crate::coordinators::transactions::MarkerWrite;
 use crate::network::request::Request;
 use crate::shard::response::read;
 use config::logging::event;
-use metadata::image::MetadataImage;
 use model::{ErrorCode, Marker, Producer, ProducerId};
 use runtime::Slice;
 use std::collections::BTreeMap;
 use wire::WireError;
 use wire::messages::{
-    TopicErrors, WritableTxnMarker, WritableTxnMarkerResult, WritableTxnMarkerTopic,
-    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+    TopicErrors, WritableTxnMarker, WritableTxnMarkerResult, WriteTxnMarkersRequest,
+    WriteTxnMarkersResponse,
 };
-
-/// The number of a request's topics that wait for their commits concurrently. Kafka's coordinators
-/// send the markers of all producers in one request, and send the next only after its response.
-const CONCURRENT_TOPICS: usize = 64;
 
 pub(crate) async fn handle(
     partitions: Partitions<'_>,
     request: &Request,
 ) -> Result<WriteTxnMarkersResponse, WireError> {
     let body = read::<WriteTxnMarkersRequest>(request)?;
-    let (image, is_from_client) = (&partitions.image(), !is_from_broker(partitions, request));
-    let unanswered = |marker: &WritableTxnMarker| vec![TopicErrors::default(); marker.topics.len()];
-    let mut markers: Vec<_> = body.markers.iter().map(unanswered).collect();
-    let (mut begun, mut slice) = (Vec::new(), Slice::begin());
-    for (marker, results) in body.markers.iter().zip(&mut markers) {
-        for (topic, reported) in marker.topics.iter().zip(results) {
-            let marked = mark(partitions, image, marker, topic, is_from_client);
-            begun.push(async move { *reported = marked.await });
-            if begun.len() == CONCURRENT_TOPICS {
-                runtime::all(std::mem::take(&mut begun)).await;
-                slice.yield_if_over().await;
-            }
+    let (image, is_from_client) = (partitions.image(), !is_from_broker(partitions, request));
+    let (mut writes, mut slice) = (Vec::new(), Slice::begin());
+    for marker in &body.markers {
+        let write = marker_write(partitions, marker, is_from_client);
+        for topic in &marker.topics {
+            let known = image.topic(&topic.name);
+            writes.extend(topic.partition_indexes.iter().map(|index| {
+                let id = known.and_then(|topic| topic.partition(*index));
+                Ok((id.ok_or(ErrorCode::UnknownTopicOrPartition)?, write))
+            }));
+            slice.yield_if_over().await;
         }
     }
-    runtime::all(begun).await;
+    let written = partitions.write_markers(writes).await.into_iter();
+    let mut errors = written.map(|result| result.err().unwrap_or(ErrorCode::None));
     // Kafka's coordinator may list a producer twice, but reads only its last result. The results
     // are therefore merged by producer.
     let mut by_producer: BTreeMap<i64, Vec<TopicErrors>> = BTreeMap::new();
-    for (marker, results) in body.markers.iter().zip(markers) {
+    for marker in &body.markers {
+        let results = Vec::from_iter(marker.topics.iter().map(|topic| {
+            TopicErrors::new(&topic.name, topic.partition_indexes.iter().copied().zip(&mut errors))
+        }));
         results.iter().filter(|_| is_from_client).for_each(|topic| log(request, marker, topic));
         by_producer.entry(marker.producer_id).or_default().extend(results);
         slice.yield_if_over().await;
@@ -65,13 +64,11 @@ fn log(request: &Request, marker: &WritableTxnMarker, topic: &TopicErrors) {
     }
 }
 
-async fn mark(
+fn marker_write(
     partitions: Partitions<'_>,
-    image: &MetadataImage,
     requested: &WritableTxnMarker,
-    topic: &WritableTxnMarkerTopic,
     is_from_client: bool,
-) -> TopicErrors {
+) -> MarkerWrite {
     let marker = Marker {
         producer: Producer {
             id: ProducerId(requested.producer_id),
@@ -81,17 +78,6 @@ async fn mark(
         coordinator_epoch: requested.coordinator_epoch,
     };
     let decided_ms = Some(requested.decided_ms).filter(|ms| *ms >= 0);
-    let marker = (marker, decided_ms.unwrap_or_else(runtime::clock::unix_ms));
-    let known = |index: &i32| image.topic(&topic.name)?.partition(*index);
-    let found: Vec<_> = topic.partition_indexes.iter().filter_map(known).collect();
-    let sender = (requested.transaction_version, is_from_client);
-    let mut results = partitions.write_markers(marker, sender, found).await.into_iter();
-    let one = |index: &i32| {
-        let result = match known(index) {
-            Some(_) => results.next().expect("each known partition has a result"),
-            None => Err(ErrorCode::UnknownTopicOrPartition),
-        };
-        (*index, result.err().unwrap_or(ErrorCode::None))
-    };
-    TopicErrors::new(&topic.name, topic.partition_indexes.iter().map(one))
+    let writer = partitions.marker_origin(marker, requested.transaction_version, is_from_client);
+    MarkerWrite { marker, decided_ms: decided_ms.unwrap_or_else(runtime::clock::unix_ms), writer }
 }

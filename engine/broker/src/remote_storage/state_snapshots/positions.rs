@@ -125,18 +125,19 @@ async fn put_share_group(
     states: Vec<(TopicId, Vec<i32>)>,
 ) {
     put_entry(&mut writer.content, &OffsetsEntry::ShareGroup(group.to_owned()));
-    let mut is_available = true;
+    let keys = states.iter().flat_map(|(topic, partitions)| {
+        let key = |partition: &i32| SharePartitionKey {
+            group: group.to_owned(),
+            topic: *topic,
+            partition: *partition,
+        };
+        partitions.iter().map(key)
+    });
+    let mut summaries = Box::pin(share_coordinator::summaries(shard, keys)).await.into_iter();
     for (topic, partitions) in states {
         let mut current = Vec::new();
-        for partition in partitions {
-            let key = SharePartitionKey { group: group.to_owned(), topic, partition };
-            // Each attempt at an unavailable coordinator takes seconds.
-            let mut start = None;
-            if is_available {
-                let state = Box::pin(share_coordinator::summary(shard, &key)).await;
-                is_available = state.is_ok();
-                start = state.ok().flatten().map(|it| it.start_offset).filter(|it| *it >= 0);
-            }
+        for (partition, state) in partitions.into_iter().zip(&mut summaries) {
+            let start = state.ok().flatten().map(|it| it.start_offset).filter(|it| *it >= 0);
             let metadata = String::new();
             let start = start.map(|offset| CommittedOffset {
                 partition,
