@@ -1,6 +1,7 @@
 //! Share partitions on their owning shard: delivery state, its persistence and waiting fetches.
 
 use crate::fetch::pending_requests::Token;
+use crate::partitions::hosted_partition::HostedPartition;
 use model::{ErrorCode, TopicPartition};
 use runtime::clock::Nanos;
 use runtime::notify::Notify;
@@ -40,7 +41,7 @@ pub(crate) struct SharedPartition {
     changes: Cell<u64>,
     persisted: Cell<u64>,
     failures: Cell<u64>,
-    /// Whether a task is persisting the state.
+    /// Whether a write of the state is queued or running.
     pub(crate) writer_runs: Cell<bool>,
     /// Whether a task is expiring acquisition locks.
     pub(crate) lock_timer_runs: Cell<bool>,
@@ -143,6 +144,9 @@ pub(crate) struct ShareHandover {
 #[derive(Default)]
 pub(crate) struct SharedPartitions {
     all: RefCell<BTreeMap<TopicPartition, BTreeMap<Rc<str>, Rc<SharedPartition>>>>,
+    /// For each group, the share partitions whose states the next write includes.
+    pub(crate) unwritten:
+        RefCell<BTreeMap<Rc<str>, Vec<(Rc<HostedPartition>, Rc<SharedPartition>)>>>,
 }
 
 impl SharedPartitions {

@@ -68,48 +68,71 @@ pub(crate) fn on_state_change(
     change
 }
 
-/// Starts the task that writes the state to the share coordinator, unless it is running. It sends
-/// one write at a time, and each includes all changes so far.
+/// Queues the share partition for a write to the share coordinator, unless one is queued or running.
+/// The partitions of a group that are queued together, as by one request, share that write.
 fn persist(owner: &Rc<Shard>, hosted: &Rc<HostedPartition>, shared: &Rc<SharedPartition>) {
     if shared.writer_runs.replace(true) {
         return;
     }
-    let (owner, hosted, shared) = (Rc::clone(owner), Rc::clone(hosted), Rc::clone(shared));
-    spawn(async move {
-        while let Some(changes) = shared.unpersisted_changes() {
-            let key = key_of(&shared.group, shared.id);
-            let kept = shared.window.borrow().persistent_state();
-            let batch = |batch: &StateBatch| DeliveryBatch {
-                first_offset: batch.first.0,
-                last_offset: batch.last.0,
-                delivery_state: batch.state.code(),
-                delivery_count: batch.deliveries,
-            };
-            let update = ShareStateUpdate {
-                state_epoch: shared.state_epoch.get(),
-                leader_epoch: hosted.leader.borrow().epoch().0,
-                start_offset: kept.start.0,
-                completed: i32::try_from(kept.completed()).unwrap_or(i32::MAX),
-                batches: kept.batches.iter().map(batch).collect(),
-            };
-            match share_coordinator::write(&owner, vec![(key.clone(), update)]).await[0] {
-                Ok(()) => {
-                    shared.persisted_start.set(kept.start.0);
-                    shared.on_persisted(changes);
-                }
-                Err(error) => {
-                    let (group, error) = (&shared.group, error.name());
-                    hosted.warn_limited(&event!(
-                        "Failed to persist share group state; records may be redelivered.",
-                        group = group,
-                        error = error
-                    ));
-                    shared.unload(Nanos::default());
-                }
+    let mut unwritten = owner.share_partitions.unwritten.borrow_mut();
+    let queued = unwritten.entry(Rc::clone(&shared.group)).or_default();
+    queued.push((Rc::clone(hosted), Rc::clone(shared)));
+    if queued.len() == 1 {
+        spawn(write_queued(Rc::clone(owner), Rc::clone(&shared.group)));
+    }
+}
+
+/// Writes the states of a group's queued partitions. Each includes all changes so far.
+async fn write_queued(owner: Rc<Shard>, group: Rc<str>) {
+    let queued = owner.share_partitions.unwritten.borrow_mut().remove(&group).unwrap_or_default();
+    let (mut updates, mut written) = (Vec::new(), Vec::new());
+    for (hosted, shared) in queued {
+        let Some(changes) = shared.unpersisted_changes() else {
+            shared.writer_runs.set(false);
+            continue;
+        };
+        let update = update_of(&hosted, &shared);
+        written.push((changes, update.start_offset, hosted, Rc::clone(&shared)));
+        updates.push((key_of(&group, shared.id), update));
+    }
+    let results = share_coordinator::write(&owner, updates).await;
+    for ((changes, start_offset, hosted, shared), result) in written.into_iter().zip(results) {
+        match result {
+            Ok(()) => {
+                shared.persisted_start.set(start_offset);
+                shared.on_persisted(changes);
+            }
+            Err(error) => {
+                hosted.warn_limited(&event!(
+                    "Failed to persist share group state; records may be redelivered.",
+                    group = group,
+                    error = error.name()
+                ));
+                shared.unload(Nanos::default());
             }
         }
         shared.writer_runs.set(false);
-    });
+        if shared.unpersisted_changes().is_some() {
+            persist(&owner, &hosted, &shared);
+        }
+    }
+}
+
+fn update_of(hosted: &HostedPartition, shared: &SharedPartition) -> ShareStateUpdate {
+    let kept = shared.window.borrow().persistent_state();
+    let batch = |batch: &StateBatch| DeliveryBatch {
+        first_offset: batch.first.0,
+        last_offset: batch.last.0,
+        delivery_state: batch.state.code(),
+        delivery_count: batch.deliveries,
+    };
+    ShareStateUpdate {
+        state_epoch: shared.state_epoch.get(),
+        leader_epoch: hosted.leader.borrow().epoch().0,
+        start_offset: kept.start.0,
+        completed: i32::try_from(kept.completed()).unwrap_or(i32::MAX),
+        batches: kept.batches.iter().map(batch).collect(),
+    }
 }
 
 /// The next records to write to the dead letter queue.
