@@ -3,12 +3,18 @@
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::remote_storage::awaited_upload::{UPLOAD_TIMEOUT, upload_below};
 use crate::remote_storage::purged_input;
-use crate::shard::lists::{CONCURRENT_COMMITS, overlap};
+use crate::shard::lists::overlap;
 use crate::shard::shard::Shard;
 use model::{ErrorCode, Offset, TopicPartition};
 use runtime::clock::{self, Nanos};
 use std::ops::Range;
 use std::rc::Rc;
+
+/// The number of a request's deletions that run at once on a shard, and share the journal's fsync.
+const CONCURRENT_DELETIONS: usize = 256;
+/// A deletion may open files to seal a segment or to save the producer state, so the deletions are
+/// also limited to this fraction of the shard's open files.
+const OPEN_FILES_DIVISOR: usize = 16;
 
 /// The deletion of a partition's oldest records.
 #[derive(Clone, Copy)]
@@ -53,7 +59,9 @@ pub(super) async fn delete(
         hosted.notify_consumers(&*owner);
         Ok(before..start)
     };
-    overlap(overlap(deletions, CONCURRENT_COMMITS, check).await, CONCURRENT_COMMITS, delete).await
+    let files = owner.node.open_files.of_log_dir / owner.mailbox.shards();
+    let limit = (files / OPEN_FILES_DIVISOR).clamp(1, CONCURRENT_DELETIONS);
+    overlap(overlap(deletions, limit, check).await, limit, delete).await
 }
 
 /// Starts uploading a tiered partition's records that are about to be deleted, if a restore may
