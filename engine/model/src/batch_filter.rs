@@ -2,6 +2,7 @@
 //! number and timestamp, and the CRC is recomputed.
 
 use crate::limits::{BATCH_HEADER_BYTES, BATCH_LENGTH_PREFIX_BYTES};
+use crate::record::Records;
 use crate::record_batch::{
     CRC_COVERS_FROM, DELETE_HORIZON_BIT, RECORDS_PER_YIELD, RecordBatch, TRANSACTIONAL_BIT,
 };
@@ -38,25 +39,29 @@ impl BatchFilter {
         horizon: i64,
         keep: impl FnMut(Record<'_>) -> bool,
     ) -> Result<Filtered<'_>, BatchError> {
-        at_once(self.filter_yielding(batch, horizon, keep, &mut async || ()))
+        let mut plain = Vec::new();
+        let records = batch.records(&mut plain)?;
+        at_once(self.filter_yielding(batch, records, horizon, keep, &mut async || ()))
     }
 
-    /// Like `filter`, but calls `yield_now` periodically.
+    /// Like `filter`, for a caller that has decompressed the batch's `records`. It calls `yield_now`
+    /// periodically.
     ///
     /// # Errors
     /// As for `filter`.
     pub async fn filter_yielding(
         &mut self,
         batch: RecordBatch<'_>,
+        records: Records<'_>,
         horizon: i64,
         mut keep: impl FnMut(Record<'_>) -> bool,
         yield_now: &mut impl AsyncFnMut(),
     ) -> Result<Filtered<'_>, BatchError> {
-        let Self { plain, kept, out } = self;
+        let Self { kept, out, .. } = self;
         kept.clear();
         let (mut count, mut max_delta, mut has_tombstone) = (0, i64::MIN, false);
-        for (number, record) in batch.records_yielding(plain, yield_now).await?.enumerate() {
-            if number % RECORDS_PER_YIELD == 0 {
+        for (number, record) in records.enumerate() {
+            if number % RECORDS_PER_YIELD == RECORDS_PER_YIELD - 1 {
                 yield_now().await;
             }
             let record = record?;
@@ -85,7 +90,7 @@ impl BatchFilter {
             let shift = base_timestamp.saturating_sub(horizon);
             base_timestamp = horizon;
             out.clear();
-            for (number, record) in crate::record::Records::new(kept, count as usize).enumerate() {
+            for (number, record) in Records::new(kept, count as usize).enumerate() {
                 if number % RECORDS_PER_YIELD == 0 {
                     yield_now().await;
                 }

@@ -65,6 +65,7 @@ pub mod volume;
 pub mod watch;
 pub mod world;
 
+pub use pages::prefer_huge_pages;
 pub use simulated::Stopped;
 pub use slice::Slice;
 

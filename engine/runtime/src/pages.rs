@@ -25,6 +25,18 @@ pub(crate) fn whole_pages_bytes(bytes: usize) -> usize {
     bytes.next_multiple_of(page_bytes().max(64 * 1024))
 }
 
+/// Asks the kernel to back a large, untouched allocation with huge pages, which take fewer page
+/// faults and TLB misses.
+pub fn prefer_huge_pages<T>(memory: &[T]) {
+    let (start, huge) = (memory.as_ptr().cast::<u8>(), folio_bytes_max());
+    let skipped = start.addr().next_multiple_of(huge) - start.addr();
+    let bytes = size_of_val(memory).saturating_sub(skipped) / huge * huge;
+    if bytes > 0 {
+        // SAFETY: the range consists of whole pages of `memory`, and the advice changes no content.
+        unsafe { libc::madvise(start.add(skipped).cast_mut().cast(), bytes, libc::MADV_HUGEPAGE) };
+    }
+}
+
 /// The upper bound for the size of a folio of the page cache, which is the memory that one page
 /// table maps: 2 MiB with pages of 4 KiB.
 pub(crate) fn folio_bytes_max() -> usize {

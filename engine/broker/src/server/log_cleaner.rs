@@ -161,6 +161,7 @@ mod tests {
         let dirt = |clean_bytes, dirty_bytes| DirtyStats {
             clean_bytes,
             dirty_bytes,
+            dirty_offsets: dirty_bytes,
             dirty_since_ms: (dirty_bytes > 0).then_some(5_000),
         };
         assert_eq!(urgency(&rules, dirt(100, 99), 5_500), None);

@@ -75,6 +75,8 @@ pub struct DirtyStats {
     pub clean_bytes: u64,
     /// The bytes that were not compacted yet.
     pub dirty_bytes: u64,
+    /// The number of offsets that were not compacted yet, which bounds the number of their keys.
+    pub dirty_offsets: u64,
     /// The time of the oldest dirty segment, in milliseconds since the Unix epoch.
     pub dirty_since_ms: Option<i64>,
 }
@@ -251,6 +253,8 @@ pub struct Cleaning<'p> {
     pub expires_below: Offset,
     filter: BatchFilter,
     scratch: Vec<u8>,
+    /// Whether each record of the current batch is the newest of its key.
+    newest: Vec<bool>,
     /// The producers that have retained records since their last marker.
     pub with_data: BTreeSet<ProducerId>,
 }
@@ -261,8 +265,8 @@ impl<'p> Cleaning<'p> {
     #[must_use]
     pub fn new(plan: &'p CompactionPlan<'p>, map: &'p KeyMap, end: Offset) -> Self {
         assert!(end >= Offset::ZERO, "offsets begin at 0");
-        let (filter, scratch, with_data) = Default::default();
-        Self { plan, map, end, expires_below: Offset(i64::MAX), filter, scratch, with_data }
+        let (filter, scratch, newest, with_data) = Default::default();
+        Self { plan, map, end, expires_below: Offset(i64::MAX), filter, scratch, newest, with_data }
     }
 
     /// Appends the records of `batch` that compaction retains to `out`. A batch whose records the
@@ -282,23 +286,25 @@ impl<'p> Cleaning<'p> {
         }
         let (plan, mut slice) = (self.plan, Slice::begin());
         let mut rest = async || plan.end_slice(&mut slice).await;
-        if batch.readable_yielding(&mut self.scratch, &mut rest).await.is_none() {
+        let Some(records) = batch.readable_yielding(&mut self.scratch, &mut rest).await else {
             out.push(batch);
             return;
-        }
+        };
         let (now_ms, horizon) =
             (self.plan.now_ms, self.plan.now_ms.saturating_add(self.plan.delete_retention_ms));
         let old = batch.delete_horizon().is_some_and(|at| at <= now_ms - plan.grace_ms);
         let old = old && batch.last_offset() < self.expires_below;
         let is_aborted = self.plan.is_aborted(batch);
-        let (base, map) = (batch.base_offset(), self.map);
+        self.newest.clear();
+        self.map
+            .find_newest(batch.base_offset(), records.clone(), &mut self.newest, &mut rest)
+            .await;
+        let mut newest = self.newest.iter();
         let keep = |record: Record<'_>| {
-            let offset = base.plus(i64::from(record.offset_delta));
-            let Some(key) = record.key else { return false };
-            let is_newest = map.get(key).is_none_or(|newest| newest <= offset);
+            let is_newest = *newest.next().expect("each record was looked up");
             !is_aborted && is_newest && !(old && record.value.is_none())
         };
-        let filtered = self.filter.filter_yielding(batch, horizon, keep, &mut rest).await;
+        let filtered = self.filter.filter_yielding(batch, records, horizon, keep, &mut rest).await;
         let Ok(filtered) = filtered else {
             out.push(batch);
             return;
@@ -483,6 +489,7 @@ impl Log {
                 dirt.clean_bytes += u64::from(source.bytes);
             } else {
                 dirt.dirty_bytes += u64::from(source.bytes);
+                dirt.dirty_offsets += source.end.since(source.base.max(cleaned_to)) as u64;
                 // A copied replica was written later than its records.
                 let first = self.state.borrow().segments[index].first_timestamp;
                 let since_ms = || self.last_write_ms(index).min(first.unwrap_or(i64::MAX));
@@ -624,13 +631,12 @@ impl Log {
         from: Offset,
     ) -> Result<(KeyMap, Offset), Stop> {
         let secret = (random::seed(), random::seed());
-        let dirty: usize = sources.iter().filter(|s| s.end > from).map(|s| s.bytes as usize).sum();
-        // The map is sized for at most the keys that the dirty bytes can hold without compression.
+        let offsets = sources.last().map_or(0, |last| last.end.since(from).max(0) as u64);
         assert!(
             sources.first().is_some_and(|first| first.base <= from),
             "mapping starts at or after the first segment"
         );
-        let mut map = KeyMap::new(plan.map_bytes.min(dirty.saturating_mul(2)), secret);
+        let mut map = KeyMap::new(plan.map_bytes.min(KeyMap::bytes_for(offsets)), secret);
         let (mut end, mut scratch, mut slice) = (from, Vec::new(), Slice::begin());
         let mut pause = async || plan.end_slice(&mut slice).await;
         for source in sources.iter().filter(|source| source.end > from) {

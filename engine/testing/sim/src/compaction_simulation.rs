@@ -559,7 +559,7 @@ async fn compact(machine: &Machine, opened: &Opened, random: &mut Random) {
         delete_retention_ms: machine.retention_ms,
         grace_ms: 0,
         // The smaller of these two key map sizes often cannot hold all record keys.
-        map_bytes: if random.one_in(2) { 64 * 24 } else { 100_000 },
+        map_bytes: if random.one_in(2) { 64 * 16 } else { 100_000 },
         last_batches: opened.producers.borrow().last_batches().collect(),
         aborted,
         is_cancelled: &stops,
