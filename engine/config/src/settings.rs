@@ -379,8 +379,8 @@ settings! {
     "Whether the broker compacts topics, including its internal topics.";
     "log.cleaner.backoff.ms" = "15000", Long("MS", 1, MAX),
     "Interval at which the log cleaner looks for logs to compact.";
-    "log.cleaner.dedupe.buffer.size" = "33554432", Long("BYTES", 4096, 1 << 40),
-    "Log cleaner memory per shard, at 32 bytes per key. A log with more keys needs several \
+    "log.cleaner.dedupe.buffer.size" = "134217728", Long("BYTES", 4096, 1 << 40),
+    "Log cleaner memory of the broker, at 20 bytes per key. A log with more keys needs several \
      passes. The default is reduced to fit the memory limit.";
     "log.cleaner.delete.retention.ms" = "86400000", OfTopics("MS"),
     "Time for which compaction retains tombstones. A topic can override it with \

@@ -7,6 +7,7 @@
 
 use crate::remote_storage::compaction_pass::Pass;
 use crate::remote_storage::leader::Leadership;
+use crate::shard::cleaner_memory::Claim;
 use crate::shard::cleaning;
 use config::logging::warning;
 use metadata::effective_config::CompactionRules;
@@ -18,12 +19,15 @@ use runtime::turns::Turn;
 use runtime::{clock, timer};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use storage::KeyMap;
 
 /// A partition's position in its shard's queue for compaction in the bucket, and its compaction
 /// pass once it is first in that queue.
 struct Job {
     turn: Turn<()>,
     pass: Option<Pass>,
+    /// The memory of the pass's key map, which all shards share.
+    memory: Option<Claim>,
 }
 
 /// What a partition's maintenance task keeps of compaction between two rounds.
@@ -48,7 +52,13 @@ impl Compaction {
     /// Waits for the passes of other partitions, but at most until the next uploads are due.
     pub(super) async fn until_first(&self, timeout: Duration) {
         if let Some(job) = &self.job {
-            timer::before(Some(clock::now() + timeout), job.turn.wait()).await;
+            let may_start = async {
+                job.turn.wait().await;
+                if let Some(memory) = &job.memory {
+                    memory.until_granted().await;
+                }
+            };
+            timer::before(Some(clock::now() + timeout), may_start).await;
         }
     }
 }
@@ -106,8 +116,11 @@ pub(super) async fn compact_if_due(
         if !is_allowed || !is_running && due(leader, rules).await?.is_none() {
             return Ok(None);
         }
-        let mut job =
-            job.unwrap_or_else(|| Job { turn: shard.remote.compacting.take(()), pass: None });
+        let mut job = job.unwrap_or_else(|| Job {
+            turn: shard.remote.compacting.take(()),
+            pass: None,
+            memory: None,
+        });
         Ok(advance(leader, rules, &mut job).await?.then_some(job))
     };
     match step.await {
@@ -135,8 +148,17 @@ async fn advance(
         return Ok(true);
     }
     leader.claim().await?;
-    if job.pass.is_none() {
-        job.pass = due(leader, rules).await?.map(|limit| Pass::new(leader, limit));
+    if job.pass.is_none()
+        && let Some(limit) = due(leader, rules).await?
+    {
+        let (shard, offsets) = (leader.shard, limit.since(leader.head().dirty_start()).max(0));
+        let (wanted, budget) = (KeyMap::bytes_for(offsets as u64), shard.cleaner_map_bytes());
+        let claim = || shard.node.remote_cleaner_memory.claim(wanted, budget);
+        let memory = job.memory.get_or_insert_with(claim);
+        if !memory.is_granted() {
+            return Ok(true);
+        }
+        job.pass = Some(Pass::new(leader, limit, memory.bytes));
     }
     match &mut job.pass {
         Some(pass) => pass.step(leader, rules).await,

@@ -136,12 +136,8 @@ async fn download(
 impl Pass {
     /// Starts a compaction pass that collects the record keys below `limit`. The leader must
     /// already have taken over the head object (the partition's manifest) for writing.
-    pub(super) fn new(leader: &Leadership<'_>, limit: Offset) -> Self {
-        let head = leader.head();
-        let from = head.dirty_start();
-        let dirty = head.entries_from(from).iter().take_while(|entry| entry.end <= limit);
-        let dirty_bytes: u64 = dirty.map(|entry| entry.data_bytes).sum();
-        let map_bytes = leader.shard.cleaner_map_bytes().min(2 * dirty_bytes as usize);
+    pub(super) fn new(leader: &Leadership<'_>, limit: Offset, map_bytes: usize) -> Self {
+        let from = leader.head().dirty_start();
         Self {
             writer: leader.writer(),
             started: clock::now(),
@@ -176,7 +172,8 @@ impl Pass {
             min_lag_ms: rules.lag_ms_min,
             delete_retention_ms: rules.delete_retention_ms,
             grace_ms: cleaning::grace_ms(shard, hosted),
-            map_bytes: shard.cleaner_map_bytes(),
+            // The pass has its own key map.
+            map_bytes: 0,
             last_batches: hosted.producers.borrow().last_batches().collect(),
             aborted: Default::default(),
             is_cancelled: &|| false,

@@ -5,12 +5,12 @@ use crate::shard::cleaning::{grace_ms, rests};
 use crate::shard::shard::Shard;
 use config::logging::{event, info, warning};
 use metadata::effective_config::CompactionRules;
-use model::Offset;
-use runtime::{clock, timer};
+use model::{Offset, TopicPartition};
+use runtime::{Slice, clock, timer};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
-use storage::{AbortedSpan, CompactionPlan, DirtyStats};
+use storage::{AbortedSpan, CompactionPlan, DirtyStats, KeyMap, StorageError};
 
 const BACKOFF_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
@@ -34,50 +34,63 @@ pub(crate) async fn run(shard: Rc<Shard>) {
         while let Some(left) = left().filter(|left| !left.is_zero()) {
             timer::sleep(left.min(BACKOFF_CHECK_INTERVAL)).await;
         }
-        while let Some((hosted, rules)) = dirtiest(&shard).await {
-            if !compact(&shard, &hosted, rules).await {
-                break;
-            }
-        }
+        while compact_due(&shard).await {}
     }
 }
 
-async fn dirtiest(shard: &Rc<Shard>) -> Option<(Rc<HostedPartition>, CompactionRules)> {
-    let now_ms = clock::unix_ms();
-    let mut found: Option<(f64, _, _)> = None;
-    for hosted in shard.all_hosted() {
-        let image = shard.image();
-        let Some(topic) = image.by_id.get(&hosted.id.topic_id) else { continue };
-        let Some(rules) = topic.compaction.and_then(|_| shard.deletion_rules(topic).1) else {
-            continue;
-        };
-        // Skip tiered partitions, which the leader compacts in the bucket. Local compaction could
-        // remove a tombstone while the bucket still has its key.
-        let is_tiered = shard.is_tiered(hosted.id) || hosted.log_start() < hosted.log.log_start();
-        if is_tiered
-            || hosted.is_closing()
-            || hosted.log.is_offline()
-            || hosted.is_compaction_backing_off()
-            || hosted.awaits_repair()
+/// Compacts each log that is due once, the dirtiest first. Returns whether to look for more.
+async fn compact_due(shard: &Rc<Shard>) -> bool {
+    let (mut due, mut slice) = (Vec::new(), Slice::begin());
+    for id in shard.hosted_ids() {
+        due.extend(candidate(shard, id).await.map(|it| (it.urgency, id, it.dirt.dirty_offsets)));
+        slice.yield_if_over().await;
+    }
+    due.sort_by(|a, b| b.0.total_cmp(&a.0));
+    for &(_, id, offsets) in &due {
+        let (wanted, budget) = (KeyMap::bytes_for(offsets), shard.cleaner_map_bytes());
+        let memory = shard.node.cleaner_memory.claim(wanted, budget);
+        memory.until_granted().await;
+        // The partition or its settings may have changed during the earlier compactions.
+        if let Some(Candidate { hosted, rules, .. }) = candidate(shard, id).await
+            && !compact(shard, &hosted, rules, memory.bytes).await
         {
-            continue;
-        }
-        let dirt = hosted.log.dirty_stats(decided_end(&hosted), now_ms, rules.lag_ms_min).await;
-        match dirt {
-            Ok(dirt) => {
-                let urgency = urgency(&rules, dirt, now_ms);
-                if let Some(urgency) = urgency
-                    && found.as_ref().is_none_or(|(most, ..)| urgency > *most)
-                {
-                    found = Some((urgency, Rc::clone(&hosted), rules));
-                }
-            }
-            Err(error) => {
-                hosted.warn_limited(&event!("Failed to compute the dirty ratio.", error = error))
-            }
+            return false;
         }
     }
-    found.map(|(_, hosted, rules)| (hosted, rules))
+    !due.is_empty()
+}
+
+/// A log whose compaction is due.
+struct Candidate {
+    hosted: Rc<HostedPartition>,
+    rules: CompactionRules,
+    dirt: DirtyStats,
+    urgency: f64,
+}
+
+async fn candidate(shard: &Shard, id: TopicPartition) -> Option<Candidate> {
+    let image = shard.image();
+    let topic = image.by_id.get(&id.topic_id)?;
+    let rules = topic.compaction.and_then(|_| shard.deletion_rules(topic).1)?;
+    let hosted = shard.replica(id)?;
+    // Skip tiered partitions, which the leader compacts in the bucket. Local compaction could
+    // remove a tombstone while the bucket still has its key.
+    let is_tiered = shard.is_tiered(hosted.id) || hosted.log_start() < hosted.log.log_start();
+    if is_tiered
+        || hosted.is_closing()
+        || hosted.log.is_offline()
+        || hosted.is_compaction_backing_off()
+        || hosted.awaits_repair()
+    {
+        return None;
+    }
+    let now_ms = clock::unix_ms();
+    let dirt = hosted.log.dirty_stats(decided_end(&hosted), now_ms, rules.lag_ms_min).await;
+    let warn = |error: &StorageError| {
+        hosted.warn_limited(&event!("Failed to compute the dirty ratio.", error = error));
+    };
+    let dirt = dirt.inspect_err(warn).ok()?;
+    Some(Candidate { urgency: urgency(&rules, dirt, now_ms)?, hosted, rules, dirt })
 }
 
 /// The offset below which every record is known to be committed or aborted. Compaction stops there,
@@ -88,7 +101,12 @@ fn decided_end(hosted: &HostedPartition) -> Offset {
 }
 
 /// Compacts one log. Returns false if the shard is stopping.
-async fn compact(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, rules: CompactionRules) -> bool {
+async fn compact(
+    shard: &Rc<Shard>,
+    hosted: &Rc<HostedPartition>,
+    rules: CompactionRules,
+    map_bytes: usize,
+) -> bool {
     let began = clock::now();
     let stops = || hosted.is_closing() || shard.is_stopping();
     let (last_batches, aborted) = {
@@ -109,7 +127,7 @@ async fn compact(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, rules: Compact
         min_lag_ms: rules.lag_ms_min,
         delete_retention_ms: rules.delete_retention_ms,
         grace_ms: grace_ms(shard, hosted),
-        map_bytes: shard.cleaner_map_bytes(),
+        map_bytes,
         last_batches,
         aborted,
         is_cancelled: &stops,

@@ -661,6 +661,8 @@ async fn start(mut config: Config, resources: &mut HostResources) -> Result<Star
         peer_defaults: SharedPeerDefaults::default(),
         data_connections: AtomicUsize::new(0),
         spare_results: Spares::new(8 * shards),
+        cleaner_memory: Default::default(),
+        remote_cleaner_memory: Default::default(),
         cache_budget: Arc::default(),
         request_budgets: RequestBudgets::of_broker(config.queued_request_bytes_max, shards),
         response_budget: ResponseBudget::new(config.queued_response_bytes_max),

@@ -104,9 +104,9 @@ pub(crate) fn worst_case_bytes(config: &Config, shards: usize) -> usize {
     let of_shard = SHARD_BYTES
         + MAILBOX_BYTES
         + config.tail_cache_bytes.max(config.tail_cache_bytes_max / shards)
-        + config.cleaner_map_bytes
         + 2 * config.spare_buffers * MIB;
     shards * of_shard
+        + config.cleaner_map_bytes * (1 + usize::from(config.remote.store.is_some()))
         + remote_bytes(config)
         + config.remote.store.as_ref().map_or(0, |_| config.remote.upload_buffer_bytes)
         + 7 * config.queued_request_bytes_max / 2
@@ -182,7 +182,7 @@ fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) ->
     config.queued_response_bytes_max =
         fit(config, "weir.queued.max.answer.bytes", config.queued_response_bytes_max, share(16));
     config.cleaner_map_bytes =
-        fit(config, "log.cleaner.dedupe.buffer.size", config.cleaner_map_bytes, share(32 * shards));
+        fit(config, "log.cleaner.dedupe.buffer.size", config.cleaner_map_bytes, share(32));
     let request = share(8).max(config.message_max_bytes as usize + MIB);
     config.request_bytes_max =
         fit(config, "socket.request.max.bytes", config.request_bytes_max as usize, request) as u32;

@@ -7,6 +7,7 @@ pub(crate) mod budgets;
 mod buffers;
 pub(crate) mod calls;
 pub(crate) mod catalogue;
+pub(crate) mod cleaner_memory;
 pub(crate) mod cleaning;
 mod cluster_defaults;
 pub(crate) mod disk_space;
