@@ -268,7 +268,7 @@ pub async fn examine(paths: &[PathBuf], node_id: BrokerId) -> Result<Examined, S
 /// # Errors
 /// The reason for which a start would take partitions of the directory offline.
 pub async fn examine_journals(path: &Path, known: &KnownJournals) -> Result<(), StorageError> {
-    let replay = replay_within(path, known, 0).await?;
+    let replay = replay_within(path, known, false, 0).await?;
     replay.lost.map_or(Ok(()), Err)?;
     for (id, notes) in &replay.partitions {
         let path = path.join("partitions").join(id.to_string());
@@ -314,7 +314,8 @@ async fn read_directory(
     bytes_max: usize,
 ) -> Result<(Replay, Vec<TopicPartition>), StorageError> {
     let partitions = dir.partitions()?;
-    let mut replay = replay_within(dir.path(), &dir.superblock().journals, bytes_max).await?;
+    let mut replay =
+        replay_within(dir.path(), &dir.superblock().journals, dir.was_clean(), bytes_max).await?;
     replay.set_clean(dir.was_clean());
     replay.quarantine(dir.path()).await?;
     Ok((replay, partitions))

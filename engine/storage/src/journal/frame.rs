@@ -261,19 +261,22 @@ pub struct Frame {
 }
 
 impl Frame {
+    /// The size that the header at the start of `bytes` claims for its frame, unless it is clearly
+    /// no header.
+    pub(super) fn claimed_bytes(bytes: &[u8]) -> Option<usize> {
+        let head: &[u8; HEAD_BYTES] = bytes.first_chunk().filter(|it| it.starts_with(MAGIC))?;
+        let (count, data) = (u32_at(head, 32) as usize, u32_at(head, 36) as usize);
+        let is_plausible = count <= FRAME_BYTES_MAX / ENTRY_BYTES && data <= FRAME_BYTES_MAX;
+        is_plausible.then(|| frame_bytes(count, data))
+    }
+
     /// Decodes the journal frame at the start of `bytes`. Returns `None` unless its header and
     /// table of entries are valid and the whole frame lies within `bytes`.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let total = Self::claimed_bytes(bytes)?;
         let head: &[u8; HEAD_BYTES] = bytes.first_chunk()?;
-        if !head.starts_with(MAGIC) {
-            return None;
-        }
         let (count, data) = (u32_at(head, 32) as usize, u32_at(head, 36) as usize);
-        if count > FRAME_BYTES_MAX / ENTRY_BYTES || data > FRAME_BYTES_MAX {
-            return None;
-        }
-        let total = frame_bytes(count, data);
         let table = bytes.get(..total)?.get(HEAD_BYTES..HEAD_BYTES + count * ENTRY_BYTES)?;
         let mut digest = crc32c::Digest::default();
         digest.update(&head[..HEAD_BYTES - 4]);

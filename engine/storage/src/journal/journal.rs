@@ -15,6 +15,7 @@ use crate::journal::frame::{
 };
 use crate::journal::group::Group;
 use crate::journal::known::{Carried, JOURNAL_FILES, JournalStart, KnownJournal, journal_path};
+use crate::journal::summary::Summary;
 use crate::write_policy::PolicyLink;
 use model::limits::DISK_BLOCK_BYTES;
 use model::{TopicPartition, crc32c};
@@ -326,7 +327,13 @@ impl Journal {
     /// Writes a frame with a single entry about the journal itself.
     pub(super) async fn write_mark(&self, kind: EntryKind, start: u32) -> Result<(), StorageError> {
         assert!(self.state.borrow().entries.is_empty(), "a mark has a frame of its own");
-        self.state.borrow_mut().entries.push(Entry::of_journal(kind, start));
+        let mut entry = Entry::of_journal(kind, start);
+        if kind == EntryKind::PreviousDone {
+            let is_closed = self.state.borrow().closing && !self.is_running.get();
+            Summary { written: self.files.zeroed.each_ref().map(Cell::get), is_closed }
+                .put(&mut entry);
+        }
+        self.state.borrow_mut().entries.push(entry);
         let before = self.state.borrow().current.as_ref().map(|current| current.position);
         let written = self.write_frame(0).await;
         let mut state = self.state.borrow_mut();

@@ -19,4 +19,5 @@ mod reader;
 pub mod replay;
 mod rotation;
 pub mod scan;
+mod summary;
 mod writer;

@@ -1,7 +1,7 @@
 //! Reads the frames of a journal file through a window, so that a larger file needs no more memory.
 
 use crate::StorageError;
-use crate::journal::frame::{FRAME_BYTES_MAX, Frame};
+use crate::journal::frame::{EntryKind, FRAME_BYTES_MAX, Frame};
 use crate::journal::scan::{Scan, Scanner, UNREADABLE, doubtful_frame};
 use crate::log::source::Source;
 use model::limits::DISK_BLOCK_BYTES;
@@ -33,12 +33,51 @@ impl<'a> Reader<'a> {
         Ok(Self { path, file, file_bytes, scanner, window: None, readable: None })
     }
 
-    /// Scans the whole file. A file without a readable block is an error.
-    pub(super) async fn summarize(mut self) -> Result<Scan, StorageError> {
+    /// Scans only the first frames: the snapshot, and the marks that directly follow it. The scan
+    /// has no frames if the first is invalid or unreadable.
+    pub(super) async fn skim(self) -> Result<Scan, StorageError> {
         // The last frame of a killed process may be visible without being durable. Recovery removes
         // files because of what it reads, so fsync first.
         let synced = self.file.sync(true).await;
         synced.map_err(|error| StorageError::of(self.path, "fdatasync", &error))?;
+        let (mut scanner, mut is_in_snapshot) = (Scanner::default(), true);
+        // A mark has a frame of one block.
+        let bytes_max =
+            |is_in_snapshot| if is_in_snapshot { FRAME_BYTES_MAX } else { DISK_BLOCK_BYTES };
+        while let Some(bytes) = self.frame_at(scanner.position, bytes_max(is_in_snapshot)).await {
+            if scanner.position == 0 {
+                // The first step only identifies the file.
+                scanner.step(&bytes);
+            }
+            let Some((at, frame)) = scanner.step(&bytes) else { break };
+            let kinds = || frame.entries.iter().map(|(entry, _)| entry.kind);
+            let continues = is_in_snapshot || kinds().any(EntryKind::is_of_journal);
+            is_in_snapshot &= !kinds().any(|kind| kind == EntryKind::SnapshotWhole);
+            scanner.scan.summarize((at, frame));
+            if !continues {
+                break;
+            }
+        }
+        Ok(scanner.scan)
+    }
+
+    /// The bytes of the valid frame at a position, if there is one of at most `bytes_max`.
+    async fn frame_at(&self, at: usize, bytes_max: usize) -> Option<SharedBytes> {
+        let read = async |len: usize| {
+            (at + len <= self.file_bytes).then_some(())?;
+            let writer = ChunkWriter::with_capacity(len);
+            let (read, writer) = self.file.read_at(writer, at as u64, len).await;
+            (read.ok()? == len).then(|| writer.share(0..len))
+        };
+        let block = read(DISK_BLOCK_BYTES).await?;
+        let len = Frame::claimed_bytes(&block).filter(|len| *len <= bytes_max)?;
+        let bytes = if len == DISK_BLOCK_BYTES { block } else { read(len).await? };
+        Frame::decode(&bytes).map(|_| bytes)
+    }
+
+    /// Scans the whole file, after `skim` has fsynced it. A file without a readable block is an
+    /// error.
+    pub(super) async fn summarize(mut self) -> Result<Scan, StorageError> {
         while let Some((at, frame, _)) = self.next().await? {
             self.scanner.scan.summarize((at, frame));
         }

@@ -17,10 +17,12 @@ use crate::journal::notes::Collector;
 pub use crate::journal::notes::{JournaledAppend, PartitionNotes};
 use crate::journal::reader::{Reader, changed};
 use crate::journal::scan::Scan;
+use crate::journal::summary::Summary;
 use crate::log::source::Source;
 use model::TopicPartition;
 use runtime::page_cache::CachedFile;
 use runtime::{fs, random};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -34,7 +36,7 @@ pub struct Replay {
     /// For each shard, the journal id and the file sequence number with which its journal
     /// continues.
     pub shards: BTreeMap<usize, JournalStart>,
-    /// The total size of the journal files that were read.
+    /// The total size of the journal files that were read whole.
     pub bytes: u64,
     /// Whether the last shutdown was unclean, so that unsynced writes may have survived in part.
     pub was_unclean: bool,
@@ -150,17 +152,19 @@ pub async fn replay(data_dir: &Path) -> Result<Replay, StorageError> {
 /// An I/O error. Corruption is not an error: it is reported for each partition, or for the whole
 /// directory in `lost`.
 pub async fn replay_known(data_dir: &Path, known: &KnownJournals) -> Result<Replay, StorageError> {
-    replay_within(data_dir, known, usize::MAX).await
+    replay_within(data_dir, known, false, usize::MAX).await
 }
 
 /// Reads every journal under `data_dir` as `replay_known` does, but holds at most `bytes_max` of
-/// appends. The state of further partitions is marked `is_deferred`.
+/// appends. The state of further partitions is marked `is_deferred`. `was_clean` is whether the
+/// superblock records a clean shutdown.
 ///
 /// # Errors
 /// An I/O error. Corruption is reported in the result.
 pub async fn replay_within(
     data_dir: &Path,
     known: &KnownJournals,
+    was_clean: bool,
     bytes_max: usize,
 ) -> Result<Replay, StorageError> {
     let dir = data_dir.join("journal");
@@ -178,7 +182,8 @@ pub async fn replay_within(
     let shards: BTreeSet<usize> = names.iter().filter_map(shard_of).collect();
     let mut found = BTreeMap::new();
     for &shard in &shards {
-        found.insert(shard, read_files(&dir, &names, shard, known, &mut replay).await?);
+        found
+            .insert(shard, read_files(&dir, &names, shard, (known, was_clean), &mut replay).await?);
     }
     // If one shard wrote `PreviousDone` at a broker start, all had completed their new files.
     let scans = || found.values().flatten().map(|(_, scan)| scan);
@@ -226,26 +231,46 @@ pub async fn replay_within(
 /// A journal file as it was found.
 type FoundFile = (PathBuf, Scan);
 
-/// Reads the files of a shard that have frames, oldest first.
+/// Reads the files of a shard that have frames, and returns them oldest first.
+///
+/// It scans the newest file, and then older ones until one makes the rest obsolete. Of those, and of
+/// the file with which a clean shutdown has ended the journal, it reads only the first frames.
 async fn read_files(
     dir: &Path,
     names: &[String],
     shard: usize,
-    known: &KnownJournals,
+    (known, was_clean): (&KnownJournals, bool),
     replay: &mut Replay,
 ) -> Result<Vec<FoundFile>, StorageError> {
-    let (mut files, mut truncated) = (Vec::new(), Vec::new());
-    for file in 0..JOURNAL_FILES {
+    let listed = known.journals.iter().find(|known| known.shard as usize == shard);
+    let mut skimmed = Vec::new();
+    for file in (0..JOURNAL_FILES).filter(|file| names.contains(&format!("{shard}.{file}"))) {
         let path = dir.join(format!("{shard}.{file}"));
-        if !names.contains(&format!("{shard}.{file}")) {
-            continue;
-        }
         let reader = Reader::open(&path, true)?;
-        let (position, scan) = (reader.file_bytes as u64, reader.summarize().await?);
-        replay.bytes += position;
-        let is_of = |known: &KnownJournal| known.shard as usize == shard;
-        let counts = known.start == 0 || known.journals.iter().any(is_of);
-        if counts && position < scan.file_bytes {
+        let (length, scan) = (reader.file_bytes as u64, reader.skim().await?);
+        skimmed.push((file as usize, length, path, scan));
+    }
+    skimmed.sort_by_key(|(.., scan)| Reverse(scan.sequence));
+    let (mut files, mut truncated) = (Vec::new(), Vec::new());
+    // The summary of the file that makes the remaining ones obsolete.
+    let mut replacing: Option<Summary> = None;
+    for (file, position, path, mut scan) in skimmed {
+        let is_listed = |scan: &Scan| listed.is_some_and(|known| known.id == scan.journal);
+        let is_last = was_clean && files.is_empty() && !scan.is_continued();
+        let closed = scan.summary().filter(|it| it.is_closed && is_last && is_listed(&scan));
+        replacing = replacing.or(closed);
+        // A file without a valid first frame may be the newest, unless the journal was closed.
+        let is_closed = was_clean && replacing.is_some_and(|summary| summary.is_closed);
+        match replacing.filter(|_| is_listed(&scan) || is_closed) {
+            Some(summary) => scan.written = scan.written.max(summary.written[file] as usize),
+            None => {
+                scan = Reader::open(&path, true)?.summarize().await?;
+                replay.bytes += position;
+                let is_final = scan.replaces_older() && is_listed(&scan);
+                replacing = replacing.or(scan.summary().filter(|_| is_final));
+            }
+        }
+        if (known.start == 0 || listed.is_some()) && position < scan.file_bytes {
             let what = "the journal file is truncated, and acknowledged records may be lost";
             let path = path.clone();
             truncated.push((scan.sequence, StorageError::Corrupt { path, position, what }));
@@ -254,8 +279,7 @@ async fn read_files(
     }
     files.retain(|(_, scan)| !scan.frames.is_empty());
     files.sort_by_key(|(_, scan)| scan.sequence);
-    let replaces_older = |(_, scan): &&FoundFile| scan.has_done_mark() && scan.corrupt.is_empty();
-    let needed = files.iter().rfind(replaces_older).map_or(0, |(_, scan)| scan.sequence);
+    let needed = files.iter().rfind(|(_, it)| it.replaces_older()).map_or(0, |(_, it)| it.sequence);
     if let Some((_, error)) = truncated.into_iter().find(|(sequence, _)| *sequence >= needed) {
         replay.lost.get_or_insert(error);
     }
@@ -380,6 +404,9 @@ async fn replay_shard(
             }
         }
         let mut reader = Reader::open(path, wanted.is_none())?;
+        if scan.corrupt.is_empty() {
+            reader.file_bytes = reader.file_bytes.min(scan.end);
+        }
         while reader.scanner.scan.end < scan.end {
             let (at, frame, bytes) = reader.next().await?.ok_or_else(|| changed(path, scan.end))?;
             let is_last = number + 1 == used.len() && at + frame.bytes == scan.end;

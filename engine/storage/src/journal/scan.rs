@@ -1,6 +1,7 @@
 //! Finds the frames of one journal file. It does no I/O.
 
 use crate::journal::frame::{Entry, EntryKind, FRAME_BYTES_MAX, Frame, FrameId};
+use crate::journal::summary::Summary;
 use model::limits::DISK_BLOCK_BYTES;
 use std::ops::Range;
 
@@ -52,6 +53,16 @@ impl Scan {
 
     pub(super) fn has_done_mark(&self) -> bool {
         self.is_committed || self.entries().any(|entry| entry.kind == EntryKind::PreviousDone)
+    }
+
+    /// Whether the file is intact and makes the older files obsolete.
+    pub(super) fn replaces_older(&self) -> bool {
+        self.has_done_mark() && self.corrupt.is_empty()
+    }
+
+    /// The summary in the file's last `PreviousDone` entry.
+    pub(super) fn summary(&self) -> Option<Summary> {
+        self.entries().filter_map(Summary::of).last()
     }
 
     /// The highest broker start number that this journal file's entries of `kind` record, or 0 if

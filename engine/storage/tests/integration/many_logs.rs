@@ -26,7 +26,7 @@ async fn recover(cache: &Rc<TailCache>) -> (LogManager, Vec<Rc<Log>>, usize) {
     let path = Path::new("/d");
     fs::create_dir_all(&path.join("partitions")).unwrap();
     fs::sync_file_system(path).await.unwrap();
-    let replay = replay_within(path, &KnownJournals::default(), MEMORY_BYTES).await.unwrap();
+    let replay = replay_within(path, &KnownJournals::default(), false, MEMORY_BYTES).await.unwrap();
     let loaded = Vec::from_iter(replay.partitions.values().filter(|one| !one.appends.is_empty()));
     let bytes = loaded.iter().flat_map(|notes| &notes.appends).map(|append| append.bytes.len());
     assert!(loaded.len() == 1 || bytes.sum::<usize>() <= MEMORY_BYTES);
