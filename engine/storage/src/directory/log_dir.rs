@@ -234,10 +234,12 @@ impl LogDir {
         })
     }
 
-    /// Makes this shard follow the write policy and the pacer that all shards of the directory share.
+    /// Makes this shard follow the write policy, the pacer and the limit on unsynced bytes that all
+    /// shards of the directory share.
     pub fn share_policy(&self, policy: &Arc<SharedPolicy>, shard: usize) {
         self.policy.join(policy, shard);
         self.pacer.replace(Arc::clone(&policy.pacer));
+        self.sync_behind.join(&policy.unsynced);
     }
 
     /// The path of the log directory.
@@ -387,7 +389,7 @@ impl LogDir {
         true
     }
 
-    /// Sets how many bytes may be written without an fsync, approximately; the default is 128 MiB.
+    /// Sets how many bytes may be written without an fsync, approximately; the default is 64 MiB.
     /// Recovery must read these bytes.
     pub fn set_unsynced_bytes_max(&self, bytes: u64) {
         self.sync_behind.set_bytes_max(bytes);

@@ -2,21 +2,37 @@
 //! an fsync.
 
 use crate::directory::tenant::Tenant;
+use runtime::timer;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
-/// The default limit on the unsynced bytes of one shard's logs in one directory. Writes during an
-/// fsync may exceed it.
-const BYTES_MAX: u64 = 128 * 1024 * 1024;
-/// A log with fewer unsynced bytes than the limit divided by this (1 MiB by default) is not worth
+/// The default limit on the unsynced bytes of all logs in one directory. Writes during an fsync may
+/// exceed it.
+const BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// A log with fewer unsynced bytes than the limit divided by this (64 KiB by default) is not worth
 /// an fsync.
-const MIN_SYNC_DIVISOR: u64 = 128;
+const MIN_SYNC_DIVISOR: u64 = 1024;
+/// After the fsync of a log with less than the limit divided by this (1 MiB by default), the next
+/// one waits for `SMALL_SYNC_PAUSE`, so that many small logs do not use up the disk's operations.
+const SMALL_SYNC_DIVISOR: u64 = 64;
+const SMALL_SYNC_PAUSE: Duration = Duration::from_millis(10);
+
+/// The unsynced bytes that all shards have counted in one directory.
+#[derive(Debug, Default)]
+pub(crate) struct UnsyncedTotal {
+    bytes: AtomicU64,
+    shards: AtomicU64,
+}
 
 /// Tracks the bytes that one shard's logs wrote to one directory without an fsync.
 pub(crate) struct SyncBehind {
     bytes_max: Cell<u64>,
+    total: RefCell<Arc<UnsyncedTotal>>,
     /// The bytes written without an fsync since the last round of background fsyncs, plus those
-    /// that the round left unsynced. The latter count as at most half of `bytes_max`.
+    /// that the round left unsynced. The latter count as at most half of this shard's limit.
     bytes: Cell<u64>,
     /// The logs that wrote without an fsync, each once.
     writers: RefCell<Vec<Weak<dyn Tenant>>>,
@@ -27,7 +43,13 @@ impl SyncBehind {
     pub(crate) fn new() -> Rc<Self> {
         let bytes_max = Cell::new(BYTES_MAX);
         let (bytes, writers, runs) = (Cell::new(0), RefCell::default(), Cell::new(false));
-        Rc::new(Self { bytes_max, bytes, writers, is_running: runs })
+        Rc::new(Self { bytes_max, total: RefCell::default(), bytes, writers, is_running: runs })
+    }
+
+    /// Shares the limit with the other shards of the directory. It must precede any write.
+    pub(crate) fn join(&self, total: &Arc<UnsyncedTotal>) {
+        total.shards.fetch_add(1, Relaxed);
+        self.total.replace(Arc::clone(total));
     }
 
     pub(crate) fn set_bytes_max(&self, bytes: u64) {
@@ -35,23 +57,36 @@ impl SyncBehind {
         self.bytes_max.set(bytes);
     }
 
-    /// The most bytes of the active segment that its stored index may omit, because recovery reads
-    /// them.
+    /// The most bytes of the active segment that its stored index may omit, because the first read
+    /// after a crash scans them.
     pub(crate) fn unindexed_bytes_max(&self) -> u64 {
-        self.bytes_max.get() / 2
+        self.bytes_max.get()
     }
 
-    /// Counts `bytes` that a log wrote without an fsync. If the total exceeds `bytes_max`, starts a
+    /// This shard may use what the others leave. An idle shard never lowers its count, so each shard
+    /// also has a small part of its own.
+    fn own_limit(&self) -> u64 {
+        let (total, max) = (self.total.borrow(), self.bytes_max.get());
+        let others = total.bytes.load(Relaxed) - self.bytes.get();
+        max.saturating_sub(others).max(max / (2 * total.shards.load(Relaxed).max(1)))
+    }
+
+    fn set_bytes(&self, bytes: u64) {
+        let change = bytes.wrapping_sub(self.bytes.replace(bytes));
+        self.total.borrow().bytes.fetch_add(change, Relaxed);
+    }
+
+    /// Counts `bytes` that a log wrote without an fsync. Above this shard's limit, it starts a
     /// background task that fsyncs the logs with the most unsynced bytes.
     pub(crate) fn on_written(self: &Rc<Self>, log: &impl Tenant, bytes: u32) {
         if !log.marks().wrote_unsynced.replace(true) {
             self.writers.borrow_mut().push(log.weak_tenant());
         }
-        self.bytes.set(self.bytes.get() + u64::from(bytes));
-        if self.bytes.get() > self.bytes_max.get() && !self.is_running.replace(true) {
+        self.set_bytes(self.bytes.get() + u64::from(bytes));
+        if self.bytes.get() > self.own_limit() && !self.is_running.replace(true) {
             let me = Rc::clone(self);
             runtime::spawn(async move {
-                while me.bytes.get() > me.bytes_max.get() {
+                while me.bytes.get() > me.own_limit() {
                     me.sync_largest().await;
                 }
                 me.is_running.set(false);
@@ -63,7 +98,7 @@ impl SyncBehind {
     /// are skipped, because recovery reads those bytes faster than a disk does thousands of fsyncs.
     async fn sync_largest(&self) {
         assert!(self.is_running.get(), "only the background task runs a pass");
-        let (max, mut left) = (self.bytes_max.get(), 0);
+        let (max, mut left) = (self.own_limit(), 0);
         let mut unsynced = Vec::new();
         for weak in self.writers.take() {
             let Some(log) = weak.upgrade() else { continue };
@@ -72,22 +107,27 @@ impl SyncBehind {
             left += bytes;
             unsynced.push((bytes, weak));
         }
-        self.bytes.set(0);
+        // The bytes stay counted during the round, so that no other shard takes their place.
+        let counted = self.bytes.get();
         unsynced.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
         for (bytes, weak) in unsynced {
             let Some(log) = weak.upgrade() else { continue };
             // A failure is reported by the directory's health, or by the log's next flush.
             let is_synced = left > max / 2
-                && bytes >= max / MIN_SYNC_DIVISOR
+                && bytes >= self.bytes_max.get() / MIN_SYNC_DIVISOR
                 && Rc::clone(&log).sync_segments(log.journaled().0).await.is_ok();
             if is_synced {
                 assert!(bytes <= left, "each log is counted once");
                 left -= bytes;
+                if bytes < self.bytes_max.get() / SMALL_SYNC_DIVISOR {
+                    drop(log);
+                    timer::sleep(SMALL_SYNC_PAUSE).await;
+                }
             } else if bytes > 0 && !log.marks().wrote_unsynced.replace(true) {
                 self.writers.borrow_mut().push(weak);
             }
         }
-        self.bytes.set(self.bytes.get() + left.min(max / 2));
+        self.set_bytes(self.bytes.get() - counted + left.min(max / 2));
     }
 }
 

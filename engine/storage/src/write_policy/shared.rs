@@ -4,6 +4,7 @@
 use super::disk::{DiskMonitor, DiskState, Limit, Pacing, RECENT_NS};
 use super::threshold::{Costs, SAMPLED_FLUSHES, ThresholdControl};
 use super::window::{PROMPT_NS, SETTLING, Window, Write, WriteKind};
+use crate::directory::sync_behind::UnsyncedTotal;
 use model::write_rule::{
     Flush, JOURNALED_BYTES_MAX, SMALL_FLUSH_BYTES, Threshold, journaled_share,
 };
@@ -79,6 +80,7 @@ impl WritePolicy {
 pub struct SharedPolicy {
     writes: Mutex<WritePolicy>,
     pub(crate) pacer: Arc<Pacer>,
+    pub(crate) unsynced: Arc<UnsyncedTotal>,
 }
 
 impl SharedPolicy {
