@@ -9,13 +9,14 @@ use wire::api_key::APIS;
 /// An exclusive upper bound of the supported API keys.
 const KEYS: usize = 128;
 
-/// One shard's counts of requests by API, cross-shard messages, moved connections and lingering
-/// fetches.
+/// One shard's counts of requests by API, cross-shard messages, moved connections, lingering
+/// fetches and appended bytes.
 pub(crate) struct RequestCounts {
     by_key: [AtomicU64; KEYS],
     hops: AtomicU64,
     moved_here: AtomicU64,
     lingered: AtomicU64,
+    appended_bytes: AtomicU64,
 }
 
 /// Increments without a locked instruction, because there is only one writer.
@@ -30,6 +31,7 @@ impl Default for RequestCounts {
             hops: 0.into(),
             moved_here: 0.into(),
             lingered: 0.into(),
+            appended_bytes: 0.into(),
         }
     }
 }
@@ -43,6 +45,15 @@ impl RequestCounts {
     /// Counts a message from another shard.
     pub(crate) fn on_hop(&self) {
         count_one(&self.hops);
+    }
+
+    /// Counts the bytes of a batch that this shard has appended to a log.
+    pub(crate) fn on_appended(&self, bytes: usize) {
+        self.appended_bytes.store(self.appended_bytes() + bytes as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn appended_bytes(&self) -> u64 {
+        self.appended_bytes.load(Ordering::Relaxed)
     }
 
     /// Counts a fetch that lingers.

@@ -155,6 +155,7 @@ impl HostedPartition {
             }
         }
         self.leader.borrow_mut().on_appended(records, committed_at);
+        host.on_appended(batch.bytes().len());
         let snapshot = self.producers.on_appended(batch, base, base.plus(records));
         snapshot.into_iter().for_each(|end| self.want_durable(end));
         if self.unsynced_since.get().is_none() {

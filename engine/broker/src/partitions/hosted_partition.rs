@@ -38,6 +38,8 @@ pub(crate) trait Host: 'static {
     fn wake_fetch(&self, token: Token);
     /// Notifies a fetch session that an idle partition has changed.
     fn notify_session(&self, to: IdleSession, id: TopicPartition);
+    /// Counts the bytes of an appended batch.
+    fn on_appended(&self, bytes: usize);
     /// The shard's latency histograms.
     fn stages(&self) -> &StageTimes;
     /// Called after a flush has failed on a full or failed disk, and the unwritten records were
@@ -350,6 +352,12 @@ impl HostedPartition {
 
     pub(crate) fn is_compaction_backing_off(&self) -> bool {
         clock::now() < self.compaction_retry_at.get()
+    }
+
+    /// See `ProducerState::advance_checkpoint`. A state that may be wrong gets no new entry.
+    pub(crate) fn advance_checkpoint(&self, renews: bool) -> u64 {
+        let is_sound = !self.awaits_repair() && !self.log.is_offline() && !self.closing.get();
+        if is_sound { self.producers.advance_checkpoint(&self.log, renews) } else { 0 }
     }
 
     /// Takes a snapshot of the current producer state, and returns once it is durable.

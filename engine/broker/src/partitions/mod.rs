@@ -6,6 +6,7 @@
 
 mod appends;
 pub(crate) mod batch_check;
+mod checkpointed_state;
 mod deletion;
 pub(crate) mod doubts;
 mod flusher;

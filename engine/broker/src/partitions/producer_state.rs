@@ -2,8 +2,10 @@
 //! it.
 //!
 //! A snapshot is written only once the log is durable up to its offset, so it is never ahead of the
-//! log.
+//! log. A snapshot is in the partition's own file, or in the checkpoint of its log directory, which
+//! is replaced more often.
 
+use crate::partitions::checkpointed_state::CheckpointedState;
 use crate::partitions::doubts::Doubts;
 use crate::partitions::idle_producers::IdleProducers;
 use crate::partitions::log_walk::{walk, walk_while};
@@ -13,16 +15,17 @@ use partition::{Aborted, Producers};
 use runtime::clock;
 use runtime::notify::Notify;
 use std::cell::{Cell, Ref, RefCell, RefMut};
+use storage::directory::producer_checkpoint::Entry;
 use storage::tools::repair::KnownTransactions;
 use storage::{AbortedSpan, Log, StorageError};
 
 /// The name of the snapshot file in the partition's directory.
 const FILE: &str = storage::log::side_files::PRODUCERS_FILE;
-/// The number of appended bytes between two snapshots. Recovery replays about this much, plus the
-/// appends during the snapshot's fsync.
+/// The number of appended bytes between two snapshots in the partition's own file. Without the
+/// directory's checkpoint, recovery replays about this much.
 const SNAPSHOT_EVERY_BYTES: u64 = 64 * 1024 * 1024;
-/// A shutdown skips the snapshot if the producer state is unchanged and fewer bytes were appended
-/// since the last one.
+/// A shutdown leaves the snapshot to the directory's checkpoint if the producer state is unchanged
+/// and fewer bytes were appended since the last one.
 const CLOSE_SNAPSHOT_BYTES_MIN: u64 = 4 * 1024 * 1024;
 
 /// Decodes a producer snapshot for `weir repair`, if it has the outcome of every transaction.
@@ -45,6 +48,62 @@ pub(crate) struct Snapshot {
     changes: u64,
 }
 
+/// The CRC with which an encoded snapshot ends.
+fn crc_of(snapshot: &[u8]) -> u32 {
+    snapshot.last_chunk().map_or(0, |crc| u32::from_be_bytes(*crc))
+}
+
+/// The state from which recovery replays a log.
+struct Restored {
+    producers: Producers,
+    /// The offset up to which `producers` is complete.
+    from: Offset,
+    /// The entry of the directory's checkpoint, if the log has its bookmark.
+    entry: Option<Entry>,
+    /// These fields describe the partition's own file, as in `ProducerState`.
+    saved_to: Offset,
+    saved_changes: u64,
+    saved_crc: u32,
+    unsaved_bytes: u64,
+}
+
+impl Restored {
+    /// Loads the partition's own snapshot, and prefers the checkpoint's entry if that continues it.
+    async fn load(log: &Log, name: &str, mut entry: Option<Entry>) -> Self {
+        let (start, end) = (log.log_start(), log.log_end());
+        let stored = log.load_side_file(FILE).await.unwrap_or_else(|error| {
+            warning!("Ignored an unreadable producer snapshot.", partition = name, error = error);
+            None
+        });
+        let own = stored.and_then(|bytes| Some((Producers::decode(&bytes)?, crc_of(&bytes))));
+        // A repair may have truncated the log, and a snapshot beyond its end is invalid.
+        let ((producers, from), saved_crc) =
+            own.filter(|((_, to), _)| *to <= end).unwrap_or(((Producers::default(), start), 0));
+        if let Some(known) = &entry
+            && !log.has_bookmark(known.bookmark).await
+        {
+            entry = None;
+        }
+        let continues = |entry: &&Entry| {
+            entry.own_file_crc == saved_crc && entry.bookmark.at.offset > from.max(start)
+        };
+        let newer = entry
+            .as_ref()
+            .filter(continues)
+            .and_then(|entry| Some((Producers::decode(&entry.snapshot)?, entry.unsaved_bytes)));
+        let (saved_to, mut saved_changes) = (from, producers.changes());
+        let ((producers, from), unsaved_bytes) = match newer {
+            Some(((newer, to), unsaved_bytes)) => {
+                let is_saved = newer.encode(to) == producers.encode(to);
+                saved_changes = if is_saved { newer.changes() } else { u64::MAX };
+                ((newer, to), unsaved_bytes)
+            }
+            None => ((producers, from), 0),
+        };
+        Self { producers, from, entry, saved_to, saved_changes, saved_crc, unsaved_bytes }
+    }
+}
+
 /// A partition's producer state, and the progress of its snapshots.
 #[derive(Default)]
 pub(crate) struct ProducerState {
@@ -59,6 +118,9 @@ pub(crate) struct ProducerState {
     /// The log offset that the snapshot on disk covers.
     saved_to: Cell<Offset>,
     saved_changes: Cell<u64>,
+    /// The CRC of the snapshot on disk, or 0 without one.
+    saved_crc: Cell<u32>,
+    checkpointed: RefCell<CheckpointedState>,
     due: RefCell<Option<Snapshot>>,
     saving: Cell<bool>,
     saved: Notify,
@@ -76,34 +138,29 @@ impl ProducerState {
             unsaved_bytes: self.unsaved_bytes.clone(),
             saved_to: self.saved_to.clone(),
             saved_changes: self.saved_changes.clone(),
+            saved_crc: self.saved_crc.clone(),
+            checkpointed: self.checkpointed.take().into(),
             due: self.due.take().into(),
             saving: Cell::new(false),
             saved: Notify::default(),
         }
     }
 
-    /// Rebuilds the state from the snapshot and the log. Unreadable batches discard the producer
+    /// Rebuilds the state from the newest valid snapshot and the log. Unreadable batches discard the producer
     /// state before them, and `read_committed` consumers get an error in the affected range
     /// (`Producers::uncertain_range`).
-    pub(crate) async fn recover(log: &Log, name: &str, limit: usize) -> Self {
+    pub(crate) async fn recover(log: &Log, name: &str, limit: usize, entry: Option<Entry>) -> Self {
         let (start, end) = (log.log_start(), log.log_end());
-        let stored = match log.load_side_file(FILE).await {
-            Ok(stored) => stored,
-            Err(error) => {
-                warning!(
-                    "Ignored an unreadable producer snapshot.",
-                    partition = name,
-                    error = error
-                );
-                None
-            }
-        };
-        let snapshot = stored.and_then(|bytes| Producers::decode(&bytes));
-        // A repair may have truncated the log, and a snapshot beyond its end is invalid.
-        let (mut producers, from) =
-            snapshot.filter(|(_, to)| *to <= end).unwrap_or_else(|| (Producers::default(), start));
-        let (saved_changes, was_unsure) =
-            (producers.changes(), producers.uncertain_range().is_some());
+        let Restored {
+            mut producers,
+            from,
+            entry,
+            saved_to,
+            saved_changes,
+            saved_crc,
+            unsaved_bytes,
+        } = Restored::load(log, name, entry).await;
+        let was_unsure = producers.uncertain_range().is_some();
         producers.set_limit(limit);
         if from < start {
             producers.on_log_start_unread(start);
@@ -115,9 +172,13 @@ impl ProducerState {
             producers.on_written(batch.base_offset());
             read += batch.bytes().len() as u64;
         };
-        let shown =
-            log.visit_while_indexing(from.max(start), |batch| replay(&mut producers, batch));
-        let (mut next, mut in_doubt) = (shown.await, false);
+        let (from, show) =
+            (from.max(start), |batch: RecordBatch<'_>| replay(&mut producers, batch));
+        let mut next = match entry.as_ref().filter(|entry| entry.bookmark.at.offset <= from) {
+            Some(entry) => log.visit_after(entry.bookmark, from, show).await,
+            None => log.visit_while_indexing(from, show).await,
+        };
+        let mut in_doubt = false;
         while next < end {
             let walked = walk(log, next, end, |batch| {
                 replay(&mut producers, batch);
@@ -143,9 +204,15 @@ impl ProducerState {
         let state = Self {
             producers: RefCell::new(producers),
             in_doubt: Cell::new(in_doubt),
-            unsaved_bytes: Cell::new(read),
-            saved_to: Cell::new(from),
+            unsaved_bytes: Cell::new(unsaved_bytes + read),
+            saved_to: Cell::new(saved_to),
             saved_changes: Cell::new(saved_changes),
+            saved_crc: Cell::new(saved_crc),
+            checkpointed: CheckpointedState::recovered(
+                entry.filter(|it| it.bookmark.at.offset == from),
+                read,
+            )
+            .into(),
             ..Self::default()
         };
         if was_unsure {
@@ -207,6 +274,7 @@ impl ProducerState {
                 self.doubts.end(ProducerId(batch.producer_id()));
             }
         }
+        self.checkpointed.borrow_mut().lag_bytes += batch.bytes().len() as u64;
         let unsaved = self.unsaved_bytes.get() + batch.bytes().len() as u64;
         self.unsaved_bytes.set(unsaved);
         if unsaved < SNAPSHOT_EVERY_BYTES || self.saving.get() || self.due.borrow().is_some() {
@@ -223,9 +291,37 @@ impl ProducerState {
         Snapshot { end, bytes: producers.encode(end), changes: producers.changes() }
     }
 
+    /// The partition's entry in the checkpoint of its log directory.
+    pub(crate) fn checkpointed(&self) -> Ref<'_, CheckpointedState> {
+        self.checkpointed.borrow()
+    }
+
+    /// Adopts the pending entry for the directory's checkpoint if its records are durable. With
+    /// `renews`, it then takes a new entry if the log has grown. Returns by how many bytes the
+    /// replay has become shorter.
+    pub(crate) fn advance_checkpoint(&self, log: &Log, renews: bool) -> u64 {
+        let (mut state, durable) = (self.checkpointed.borrow_mut(), log.flushed().durable);
+        let gained = state.on_durable(durable);
+        if renews && state.durable().is_none_or(|it| it.bookmark.at.offset < log.log_end()) {
+            state.begin(|| {
+                let is_saved = self.saved_crc.get() != 0 && self.saved_to.get() == log.log_end();
+                let snapshot =
+                    if is_saved { Vec::new() } else { self.borrow().encode(log.log_end()) };
+                Some(Entry {
+                    bookmark: log.bookmark()?,
+                    own_file_crc: self.saved_crc.get(),
+                    unsaved_bytes: self.unsaved_bytes.get(),
+                    snapshot: snapshot.into(),
+                })
+            });
+        }
+        gained + state.on_durable(durable)
+    }
+
     /// Rolls the state back after a failed flush has dropped the records from `end` on.
     pub(crate) fn on_dropped(&self, end: Offset) {
         self.borrow_mut().on_dropped(end);
+        self.checkpointed.borrow_mut().on_dropped(end);
         self.due.borrow_mut().take_if(|due| due.end > end);
     }
 
@@ -260,6 +356,7 @@ impl ProducerState {
         if stored.is_ok() {
             self.saved_changes.set(snapshot.changes);
             self.saved_to.set(snapshot.end);
+            self.saved_crc.set(crc_of(&snapshot.bytes));
         }
         stored
     }
@@ -285,13 +382,15 @@ impl ProducerState {
         Ok(end)
     }
 
-    /// Writes a final snapshot, unless the replay would be short. The log must be closed and
-    /// durable at `end`.
+    /// Writes a final snapshot if one is due, and takes a final entry for the directory's
+    /// checkpoint. The log must be closed and durable at `end`.
     pub(crate) async fn close(&self, log: &Log, end: Offset) -> Result<(), StorageError> {
         let changed = self.borrow().changes() != self.saved_changes.get();
-        if !changed && self.unsaved_bytes.get() < CLOSE_SNAPSHOT_BYTES_MIN {
-            return Ok(());
-        }
-        self.save(log, self.take(end)).await
+        let is_due = changed || self.unsaved_bytes.get() >= CLOSE_SNAPSHOT_BYTES_MIN;
+        let saved = if is_due { self.save(log, self.take(end)).await } else { Ok(()) };
+        // A snapshot that was saved since the last entry has made that entry void.
+        self.checkpointed.take();
+        self.advance_checkpoint(log, true);
+        saved
     }
 }

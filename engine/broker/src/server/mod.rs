@@ -22,6 +22,7 @@ mod lost_tail;
 mod monitor;
 mod oauth_refresh;
 mod pipeline;
+mod producer_checkpoints;
 pub mod reachability;
 mod reload;
 mod revocation;

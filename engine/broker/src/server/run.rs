@@ -40,6 +40,7 @@ use crate::server::lost_tail;
 use crate::server::monitor::status::Phase;
 use crate::server::monitor::thread::Monitor;
 use crate::server::oauth_refresh::OauthRefresh;
+use crate::server::producer_checkpoints;
 use crate::server::reload::{self, TlsUsers};
 use crate::server::scaling::{Scaling, Utilization};
 use crate::server::startup_checks::{
@@ -76,6 +77,7 @@ use storage::directory::data_dir::DataDir;
 use storage::directory::data_dirs::{Found, Place, Recovery, find_within};
 use storage::directory::high_watermarks;
 use storage::directory::log_manager::{JournalStep, SharedDir, StepOutcome};
+use storage::directory::producer_checkpoint::Entries;
 use storage::directory::reserve::Reserve;
 use storage::directory::topic_changes::CatalogStore;
 use storage::write_policy::SharedPolicy;
@@ -460,17 +462,26 @@ async fn shut_down(shard: &Rc<Shard>, dirs: Vec<DataDir>) -> Result<(bool, Vec<D
     }
     // A change of the catalog that is in progress finishes before the shards stop.
     shard.catalogue().turns.take(()).wait().await;
-    for to in 1..shard.mailbox.shards() {
+    let turn = shard.phase.producer_checkpoints.take(());
+    turn.wait().await;
+    let mut checkpoints = vec![Entries::new(); shard.node.dirs.len()];
+    // Shard 0 stops last.
+    for to in (1..shard.mailbox.shards()).chain([0]) {
         let stop =
             |shard: Rc<Shard>| async move { (stop(&shard).await, shard.logs.shared_memory()) };
-        let (is_closed, memory) = shard.call(to, stop).await;
+        let ((is_closed, entries), memory) = shard.call(to, stop).await;
         clean &= is_closed;
         memories.extend(memory);
+        checkpoints.iter_mut().zip(entries).for_each(|(all, mut own)| all.append(&mut own));
     }
-    clean &= stop(shard).await;
+    for (dir, entries) in checkpoints.iter().enumerate() {
+        if !entries.is_empty() && !shard.node.dirs[dir].health.is_offline() {
+            producer_checkpoints::store(shard, dir, entries).await;
+        }
+    }
     // After an unclean shutdown, the next start takes any missing file for a loss of records.
     if clean {
-        memories.into_iter().chain(shard.logs.shared_memory()).for_each(|memory| memory.remove());
+        memories.into_iter().for_each(|memory| memory.remove());
     }
     if clean && shard.node.is_in_cluster() {
         crate::cluster::registration::note_clean_stop(shard).await?;
@@ -792,6 +803,9 @@ fn spawn_background_tasks(shard: &Rc<Shard>) {
     spawn(Rc::clone(shard).reopen_failed_logs());
     disk_space::set_reclaimers(shard);
     spawn(disk_space::look_after(Rc::clone(shard)));
+    if shard.id() == 0 {
+        spawn(producer_checkpoints::run(Rc::clone(shard)));
+    }
     if shard.node.config.compacts {
         spawn(log_cleaner::run(Rc::clone(shard)));
     }
@@ -812,14 +826,14 @@ async fn until_ready(shard: &Shard) {
     shard.phase.changed.until(|| shard.phase.ready.get().then_some(())).await;
 }
 
-/// Closes a shard's connections and partitions. Returns true if the shutdown was clean.
-async fn stop(shard: &Rc<Shard>) -> bool {
+/// Closes a shard's connections and partitions. Returns the result of `Shard::close_all`.
+async fn stop(shard: &Rc<Shard>) -> (bool, Vec<Entries>) {
     shard.phase.stopping.set(true);
     shard.phase.changed.notify();
     // This lets the acceptor close the connections first.
     timer::next_turn().await;
-    let clean = shard.close_all().await;
+    let closed = shard.close_all().await;
     shard.phase.stopped.set(true);
     shard.phase.changed.notify();
-    clean
+    closed
 }

@@ -20,6 +20,10 @@ impl Host for Shard {
         }
     }
 
+    fn on_appended(&self, bytes: usize) {
+        self.request_counts().on_appended(bytes);
+    }
+
     fn wake_fetch(&self, token: Token) {
         let at = clock::now();
         if usize::from(token.shard) == self.id() {

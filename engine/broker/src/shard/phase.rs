@@ -1,7 +1,9 @@
 //! The progress of a shard from its start to its stop.
 
 use runtime::notify::Notify;
+use runtime::turns::Turns;
 use std::cell::Cell;
+use std::rc::Rc;
 
 /// The steps that a shard has reached. Each flag is set once and never cleared.
 #[derive(Default)]
@@ -16,4 +18,6 @@ pub(crate) struct Phase {
     pub(crate) stopped: Cell<bool>,
     /// Wakes the tasks that wait for one of these flags.
     pub(crate) changed: Notify,
+    /// On shard 0, it orders the periodic producer checkpoints and that of the shutdown.
+    pub(crate) producer_checkpoints: Rc<Turns<()>>,
 }

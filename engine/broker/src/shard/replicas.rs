@@ -6,12 +6,12 @@ use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::producer_state::ProducerState;
 use crate::partitions::remote_log::{Recorded, Tier};
 use crate::partitions::replicated::RoleChange;
+use crate::shard::lists::overlap;
 use crate::shard::shard::Shard;
 use config::logging::{error, info, warning};
 use metadata::image::{MetadataImage, TopicImage};
 use model::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use partition::{Currency, Leader};
-use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use std::time::Duration;
 use storage::directory::data_dirs::Recovery;
 use storage::directory::log_manager::{Opened, Refusal};
 use storage::directory::losses::Loss;
+use storage::directory::producer_checkpoint::{self, Entries, Entry};
 use storage::directory::replacement::StagedLog;
 use storage::{Log, StorageError};
 
@@ -41,7 +42,15 @@ impl Shard {
         *self.image.borrow_mut() = image;
         self.log_open_failures();
         self.logs.examine_refused().await;
-        self.serve_opened(opened).await;
+        let mut checkpoints = Vec::new();
+        for home in self.log_dirs().iter().filter(|_| !opened.is_empty()) {
+            checkpoints.push(producer_checkpoint::load(home.path()).await);
+        }
+        let with_entry = |opened: Opened| {
+            let entry = checkpoints[self.logs.dir_index_of(&opened.log)].remove(&opened.id);
+            (opened, entry)
+        };
+        self.serve_recovered(opened.into_iter().map(with_entry).collect()).await;
     }
 
     /// The replicas that are offline, and those in which a read has met corruption that is still
@@ -75,45 +84,44 @@ impl Shard {
         }
     }
 
-    /// Recovers the tiering and producer state of opened logs concurrently, and starts to serve
-    /// them.
+    /// Recovers the tiering and producer state of logs that were opened after the start, and starts
+    /// to serve them.
     pub(super) async fn serve_opened(self: &Rc<Self>, opened: Vec<Opened>) {
-        let queue = RefCell::new(opened);
-        let server = || async {
-            loop {
-                let next = queue.borrow_mut().pop();
-                let Some(Opened { id, log, recovered }) = next else { break };
-                let name = partition_name(&self.image(), id);
-                log_recovery(&name, log.log_end(), &recovered);
-                self.note_recovered(&log, &recovered).await;
-                let recovery = Box::pin(Tier::recover(&log, &name, self.is_tiered(id)));
-                let start = recovery.await.unwrap_or_else(|error| {
-                    error!(
-                        "Failed to recover a tiered log; the partition is offline.",
-                        partition = name,
-                        error = error
-                    );
-                    log.set_offline();
-                    Recorded::default()
-                });
-                let limit = self.node.config.producer_ids_max;
-                let producers = ProducerState::recover(&log, &name, limit).await;
-                // The topic may have been deleted during the recovery.
-                let image = self.image();
-                // The replica may also have been reassigned.
-                match image.by_id.get(&id.topic_id).filter(|topic| self.has(topic, id)) {
-                    Some(topic) => self.serve(id, topic, log, producers, start),
-                    None => {
-                        if let Err(error) = self.logs.remove(&log).await {
-                            warning!("Cannot remove the log.", partition = name, error = error);
-                        }
-                        let _ = self.logs.sync_removed().await;
+        self.serve_recovered(opened.into_iter().map(|opened| (opened, None)).collect()).await;
+    }
+
+    /// Like `serve_opened`, with each log's entry in the producer checkpoint.
+    async fn serve_recovered(self: &Rc<Self>, opened: Vec<(Opened, Option<Entry>)>) {
+        let serve = async |(Opened { id, log, recovered }, entry)| {
+            let name = partition_name(&self.image(), id);
+            log_recovery(&name, log.log_end(), &recovered);
+            self.note_recovered(&log, &recovered).await;
+            let recovery = Box::pin(Tier::recover(&log, &name, self.is_tiered(id)));
+            let start = recovery.await.unwrap_or_else(|error| {
+                error!(
+                    "Failed to recover a tiered log; the partition is offline.",
+                    partition = name,
+                    error = error
+                );
+                log.set_offline();
+                Recorded::default()
+            });
+            let limit = self.node.config.producer_ids_max;
+            let producers = ProducerState::recover(&log, &name, limit, entry).await;
+            // The topic may have been deleted during the recovery.
+            let image = self.image();
+            // The replica may also have been reassigned.
+            match image.by_id.get(&id.topic_id).filter(|topic| self.has(topic, id)) {
+                Some(topic) => self.serve(id, topic, log, producers, start),
+                None => {
+                    if let Err(error) = self.logs.remove(&log).await {
+                        warning!("Cannot remove the log.", partition = name, error = error);
                     }
+                    let _ = self.logs.sync_removed().await;
                 }
             }
         };
-        let servers = queue.borrow().len().min(CONCURRENT_PARTITIONS);
-        runtime::all((0..servers).map(|_| server()).collect()).await;
+        overlap(opened, CONCURRENT_PARTITIONS, serve).await;
     }
 
     /// Creates the `HostedPartition` for a recovered log, and gives it its initial role.
@@ -399,25 +407,25 @@ impl Shard {
     }
 
     /// Closes all partitions and journals. Returns true if everything is durable, so that the
-    /// shutdown is clean.
-    pub(crate) async fn close_all(self: &Rc<Self>) -> bool {
+    /// shutdown is clean. Also returns the entries for the producer checkpoint of each directory.
+    pub(crate) async fn close_all(self: &Rc<Self>) -> (bool, Vec<Entries>) {
         self.hosted_changes.note_all();
         let closing = self.hosted.take();
-        let queue = RefCell::new(closing.values().collect::<Vec<_>>());
-        let all_closed = Cell::new(true);
-        let closer = || async {
-            loop {
-                let next = queue.borrow_mut().pop();
-                let Some(hosted) = next else { break };
-                if let Err(error) = hosted.close(&**self, true).await {
-                    error!("Failed to close the log.", partition = hosted.name, error = error);
-                    all_closed.set(false);
-                }
+        let close = async |hosted: &Rc<HostedPartition>| {
+            let closed = hosted.close(&**self, true).await;
+            if let Err(error) = &closed {
+                error!("Failed to close the log.", partition = hosted.name, error = error);
             }
+            closed.is_ok()
         };
-        runtime::all((0..CONCURRENT_PARTITIONS.min(closing.len())).map(|_| closer()).collect())
-            .await;
-        let mut clean = all_closed.get();
+        let closed = overlap(closing.values().collect(), CONCURRENT_PARTITIONS, close).await;
+        let mut clean = !closed.contains(&false);
+        let mut checkpoints = vec![Entries::new(); self.log_dirs().len()];
+        for hosted in closing.values() {
+            let entry = hosted.producers.checkpointed().durable().cloned();
+            checkpoints[self.logs.dir_index_of(&hosted.log)]
+                .extend(entry.map(|it| (hosted.id, it)));
+        }
         for home in self.log_dirs() {
             let Some(journal) = home.journal() else { continue };
             if !clean {
@@ -430,6 +438,6 @@ impl Shard {
         // The logs must live until the journals have closed, because those record the state of each
         // log.
         drop(closing);
-        clean
+        (clean, checkpoints)
     }
 }

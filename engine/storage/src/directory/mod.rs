@@ -20,6 +20,7 @@ pub(crate) mod moves;
 pub mod notes;
 pub(crate) mod open_file;
 pub mod preallocation;
+pub mod producer_checkpoint;
 pub mod quarantine;
 pub mod replacement;
 pub mod reserve;

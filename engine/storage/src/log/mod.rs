@@ -6,6 +6,7 @@ pub(crate) mod aborted_spans;
 pub(crate) mod active_logs;
 mod background_sync;
 mod background_write;
+mod bookmarks;
 pub mod cache_budget;
 pub(crate) mod compact;
 mod compacted_offsets;

@@ -2,6 +2,7 @@
 
 use crate::StorageError;
 use crate::directory::catalog::Catalog;
+use crate::directory::producer_checkpoint;
 use crate::directory::superblock::Superblock;
 use crate::journal::frame::EntryKind;
 use crate::journal::known::KnownJournal;
@@ -63,6 +64,7 @@ pub async fn inspect(path: &Path, details: bool) -> Result<Inspected, StorageErr
         Some(b"WEIRPROD") => producers(&bytes, &mut out),
         Some(b"WEIRCLND") => cleaned(&bytes, &mut out),
         Some(b"WEIRSTRT") => start(&bytes, &mut out),
+        _ if name == producer_checkpoint::NAME => checkpoint(&bytes, details, &mut out),
         _ if name.ends_with(".idx")
             || side_files::ALL.contains(&&*name) && checked(&bytes).is_none()
             || name.starts_with("catalog")
@@ -214,6 +216,18 @@ fn producers(bytes: &[u8], out: &mut Inspected) {
             "the producer snapshot is corrupt; the broker reads the whole log at its next startup"
                 .to_owned(),
         ),
+    }
+}
+
+fn checkpoint(bytes: &[u8], details: bool, out: &mut Inspected) {
+    let Some(entries) = producer_checkpoint::decode(bytes) else {
+        let defect = "the producer checkpoint is corrupt; the broker reads more of each log at its \
+                      next startup";
+        return out.defects.push(defect.to_owned());
+    };
+    say!(out, "producer checkpoint of {} partitions", entries.len());
+    for (id, entry) in entries.iter().filter(|_| details) {
+        say!(out, "  {id}: producer state at offset {}", entry.bookmark.at.offset);
     }
 }
 

@@ -11,6 +11,7 @@ use crate::directory::doubts::{self, Doubt};
 use crate::directory::durable::{create_dir, sync_dir};
 use crate::directory::log_dir::LogDir;
 use crate::directory::notes;
+use crate::directory::producer_checkpoint;
 use crate::directory::quarantine::{self, QUARANTINE};
 use crate::journal::frame::LogPosition;
 use crate::journal::journal::Journal;
@@ -128,6 +129,7 @@ pub(super) async fn rewrite_partition(
             .map_err(|error| StorageError::of(&path, "write", &error))?;
     }
     remove(&dir.join(CLEANED_FILE)).await?;
+    remove(&data_dir.join(producer_checkpoint::NAME)).await?;
     if plan.transactions.snapshot.is_none() {
         remove(&dir.join(PRODUCERS_FILE)).await?;
     }

@@ -60,6 +60,7 @@ mod quota_admin;
 mod quota_command;
 mod quotas;
 mod records;
+mod recovery_reads;
 mod reference;
 mod refusals;
 mod restore;
