@@ -39,6 +39,7 @@ mod http_proxy;
 mod io_backend;
 mod kafka_files;
 mod lag_agreement;
+mod list_costs;
 mod listeners;
 mod live_settings;
 mod logs;
