@@ -1,9 +1,15 @@
 //! Starts a server, runs loadgen against it, and reads the measurements for a benchmark.
 
-use crate::support::steps::{self, program};
+use crate::support::steps::{self, program, top};
 use crate::support::weir;
+use std::path::PathBuf;
 use std::process::Stdio;
 use testkit::{Broker, Command};
+
+/// The directory of the modules that the benchmarks in Python share.
+pub(crate) fn python_path() -> PathBuf {
+    top().join("scripts/src/bench")
+}
 
 /// Starts a fresh broker for a benchmark.
 pub(crate) fn start_weir(args: &[&str]) -> Result<Broker, String> {

@@ -5,6 +5,7 @@
 //! `table.py` has the loads. It is a script because loop devices need ioctls, and xtask has no
 //! unsafe code.
 
+use crate::bench::measure::python_path;
 use crate::support::kafka;
 use crate::support::steps::{self, Done, program, top};
 use std::io::{BufRead, BufReader};
@@ -34,6 +35,7 @@ impl Gp3Volume {
         let mut command = Command::new("unshare");
         command
             .args(["--mount", "python3", "-B"])
+            .env("PYTHONPATH", python_path())
             .arg(top().join("scripts/src/bench/disks/gp3.py"));
         let mut process = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
         let output = BufReader::new(process.stdout.take().expect("the output is piped"));
@@ -68,5 +70,5 @@ pub(crate) fn run(only: &[String], with_kafka: bool, time_scale: Option<u8>) -> 
     }
     let mut args = vec!["--mount", "python3", "-Bu", "scripts/src/bench/disks/table.py"];
     args.extend(flags.iter().map(String::as_str));
-    steps::run("unshare", &args)
+    steps::run_with_env("unshare", &args, &[("PYTHONPATH", &python_path())])
 }

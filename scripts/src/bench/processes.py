@@ -1,4 +1,4 @@
-"""Runs the programs of the disk benchmark, and ensures that none of them outlives it."""
+"""Runs the programs of a benchmark script, and ensures that none of them outlives it."""
 
 import subprocess
 import time
