@@ -98,6 +98,8 @@ fn of_install_test() -> Vec<Tool> {
 fn of_scenario(name: &str, options: &scenarios::Options) -> Vec<Tool> {
     match name {
         "bucket-topics" => vec![python::CLIENTS.tool()],
+        // The requests are encoded from the message definitions in Kafka's jar, also with --no-kafka.
+        "features" => vec![python::CLIENTS.tool(), newest_kafka(), tool(install_kcat)],
         "disks" if !options.no_kafka => vec![newest_kafka()],
         _ => Suite::named(name).map(|_| newest_kafka()).into_iter().collect(),
     }
@@ -120,6 +122,10 @@ fn of_kubernetes() -> Vec<Tool> {
 
 fn install_perf() -> Done {
     debian::ensure(&[("perf --version", "linux-perf")])
+}
+
+fn install_kcat() -> Done {
+    debian::ensure(&[("command -v kcat", "kcat")])
 }
 
 fn newest_kafka() -> Tool {

@@ -6,6 +6,7 @@ mod criterion;
 pub(crate) mod deployment;
 pub(crate) mod disks;
 pub(crate) mod failover;
+pub(crate) mod features;
 pub(crate) mod generator;
 pub(crate) mod measure;
 pub(crate) mod produce_latency;

@@ -3,10 +3,12 @@
 use crate::bench::comparison::suites::{Extent, Suite};
 use crate::bench::comparison::{self, tables};
 use crate::bench::spread::Spread;
-use crate::bench::{backends, disks, failover, generator, produce_latency, restart, scale, tiered};
+use crate::bench::{
+    backends, disks, failover, features, generator, produce_latency, restart, scale, tiered,
+};
 use crate::support::steps::{self, Done};
 
-pub(crate) const NAMES: [&str; 19] = [
+pub(crate) const NAMES: [&str; 20] = [
     "kafka",
     "producers",
     "gp3",
@@ -15,6 +17,7 @@ pub(crate) const NAMES: [&str; 19] = [
     "loads",
     "replicas",
     "disks",
+    "features",
     "latency",
     "reads",
     "failover",
@@ -31,19 +34,21 @@ pub(crate) const NAMES: [&str; 19] = [
 /// The options that only some scenarios accept.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// In a comparison with Kafka or in disks, run only this load, such as tls or gp3 (repeatable)
+    /// In a comparison with Kafka, disks or features, run only this load, such as tls or gp3 (repeatable)
     #[arg(long, value_name = "LOAD", requires = "scenario")]
     only: Vec<String>,
-    /// With a comparison or tiered, check the procedure at low rates; the figures mean nothing
+    /// With a comparison, features or tiered, check the procedure at low rates; the figures mean nothing
     #[arg(long, requires = "scenario")]
     trial: bool,
-    /// With disks, measure only Weir
+    /// With disks or features, do not run Apache Kafka
     #[arg(long, requires = "scenario")]
     pub(crate) no_kafka: bool,
     /// With disks, slow every disk and load down by this factor [default: 1 to 5, by load]
     #[arg(long, value_name = "FACTOR", requires = "scenario")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..))]
     time_scale: Option<u8>,
+    #[command(flatten)]
+    features: features::Options,
 }
 
 fn compare(suite: &Suite, extent: Extent<'_>) -> Done {
@@ -53,18 +58,29 @@ fn compare(suite: &Suite, extent: Extent<'_>) -> Done {
 }
 
 pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
+    if scenario != "disks" && options.time_scale.is_some() {
+        return Err("--time-scale applies only to bench disks".to_owned());
+    }
+    if scenario == "features" {
+        return features::run(&options.only, !options.no_kafka, options.trial, &options.features);
+    }
+    if options.features.is_any_set() {
+        return Err("--scale and --warm-up apply only to bench features".to_owned());
+    }
     let suite = Suite::named(scenario);
     if suite.is_none() && scenario != "disks" && !options.only.is_empty() {
-        return Err("--only applies only to the comparisons with Kafka and to disks".to_owned());
+        return Err(
+            "--only applies only to the comparisons with Kafka, disks and features".to_owned()
+        );
     }
     if suite.is_none() && scenario != "tiered" && options.trial {
-        return Err("--trial applies only to the comparisons and to tiered".to_owned());
+        return Err("--trial applies only to the comparisons, features and tiered".to_owned());
     }
     if scenario == "disks" {
         return disks::run(&options.only, !options.no_kafka, options.time_scale);
     }
-    if options.no_kafka || options.time_scale.is_some() {
-        return Err("--no-kafka and --time-scale apply only to bench disks".to_owned());
+    if options.no_kafka {
+        return Err("--no-kafka applies only to disks and features".to_owned());
     }
     steps::build_released()?;
     if let Some(suite) = suite {

@@ -14,6 +14,9 @@ pub(crate) const VERSION: &str = "4.1.0";
 pub(crate) const NEWEST: &str = "4.4.0";
 /// The newest Kafka version that runs with ZooKeeper.
 pub(crate) const LAST_WITH_ZOOKEEPER: &str = "3.9.2";
+/// The JVM flags of Kafka's start script.
+pub(crate) const JVM_FLAGS: &str = "-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 \
+    -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent -Djava.awt.headless=true";
 
 /// Returns the directory of the jars of `VERSION`. The first call downloads them.
 ///
@@ -168,10 +171,6 @@ pub(crate) fn formatted_broker_in(
         return Err(format!("Apache Kafka cannot format the directory of {}", file.display()));
     }
     let mut server = java();
-    server
-        .args("-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20".split(' '))
-        .args("-XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent".split(' '))
-        .args(["-Djava.awt.headless=true", "-cp", &classes, "kafka.Kafka"])
-        .arg(file);
+    server.args(JVM_FLAGS.split(' ')).args(["-cp", &classes, "kafka.Kafka"]).arg(file);
     Ok(server)
 }
