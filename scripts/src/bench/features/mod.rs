@@ -19,7 +19,7 @@ pub(crate) struct Options {
     /// With features, multiply every input size by this factor [default: 1]
     #[arg(long, value_name = "FACTOR", requires = "scenario")]
     scale: Option<f64>,
-    /// With features, the longest warm-up of Kafka for each feature and size [default: 4]
+    /// With features, the longest warm-up of Kafka for each feature at its larger size [default: 3]
     #[arg(long, value_name = "SECONDS", requires = "scenario")]
     warm_up: Option<u16>,
 }
@@ -32,7 +32,7 @@ impl Options {
 
 /// Measures the features and suites in `only`, or all features if it is empty.
 pub(crate) fn run(only: &[String], with_kafka: bool, is_trial: bool, options: &Options) -> Done {
-    let (scale, warm_up) = if is_trial { (0.02, 0) } else { (1.0, 4) };
+    let (scale, warm_up) = if is_trial { (0.02, 0) } else { (1.0, 3) };
     let (scale, warm_up) = (options.scale.unwrap_or(scale), options.warm_up.unwrap_or(warm_up));
     if !scale.is_finite() || scale <= 0.0 {
         return Err("--scale must be a positive number".to_owned());

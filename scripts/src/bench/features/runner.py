@@ -112,13 +112,15 @@ def run_suite(
         kafka.close()
     for size, row in ((size, row) for size in (SMALL, LARGE) for row in rows if not row.failure):
         began, peer = time.monotonic(), row.feature.peer
+        # The time at the smaller size also warms Kafka up for the larger one.
+        warm_up_s = options.warm_up if size == LARGE else options.warm_up / 2
         sides = [("Weir", weir, row.weir)]
         if peer and not (options.no_kafka and peer.startswith(KAFKA)):
             sides.append((peer, kafka if peer == KAFKA else weir, row.peer))
         for side, host, figures in sides:
             try:
                 brokers, n = host.brokers_for(suite, size), row.sizes[size]
-                figures[size] = measure(brokers, row.feature, n, side != "Weir", options.warm_up)
+                figures[size] = measure(brokers, row.feature, n, side != "Weir", warm_up_s)
             except Exception as error:  # noqa: BLE001 - The table shows it, and the rest continue.
                 cause = " ".join(str(error).split()) or type(error).__name__
                 row.failure = f"{side}, {row.input(size)}: {cause}"

@@ -1,16 +1,19 @@
 """Compressed batches, transactions and lookups in one long partition."""
 
+import time
 from collections.abc import Callable
 
 from catalog import Suite, Trial
 from client import BASE_MS, LATEST, PRODUCER_FIELDS, batch, fetch, names, offset_lookup, produce
-from protocol import Request, exchange
+from processes import HANG_TIMEOUT_S
+from protocol import Request, error_codes, exchange, require
 
 RECORDS = Suite("records")
 COMPRESSED = ("gzip", "snappy", "lz4", "zstd")
 # A request has this number of batches, so that their cost outweighs its own.
 BATCHES = 20
 READ_COMMITTED = 1
+CONCURRENT_TRANSACTIONS = 51
 
 
 def time_batches(t: Trial, codec: str, compression_type: str) -> None:
@@ -45,7 +48,14 @@ def transact(t: Trial, topic: str, count: int, records: int, commits: bool) -> C
             for p in producers
             for name in [p["transactional_id"]]
         ]
-        exchange(connections, writes)
+        # Kafka refuses a write until it has written the markers of the previous transaction.
+        for write in writes:
+            write.accepted_errors = [CONCURRENT_TRANSACTIONS]
+        deadline = time.monotonic() + HANG_TIMEOUT_S
+        while writes:
+            require(time.monotonic() < deadline, "a transaction does not end")
+            responses = zip(writes, exchange(connections, writes), strict=True)
+            writes = [write for write, response in responses if any(error_codes(response))]
         ends = [Request("EndTxn", committed=commits, **producer) for producer in producers]
         # Each transaction has a new epoch (KIP-890), so its sequence numbers start at 0.
         for producer, ended in zip(producers, exchange(connections, ends), strict=True):

@@ -44,9 +44,8 @@ def has_lines(count: int) -> Callable[[bytes], bool]:
 
 @TOOLS.feature(10_000, "{} partitions", peer=KCAT)
 def cli_cluster_partitions(t: Trial) -> None:
-    t.wide_topics(t.n)
     command = kcat(t, "-L") if t.is_peer else weir(t, "cluster", "partitions")
-    t.time_command(*command, is_right=has_lines(t.n))
+    t.time_command(*command, is_right=has_lines(10 * len(t.wide_topics(t.n))))
 
 
 @TOOLS.feature(10_000, "{} partitions", ("topic list", "cluster health"))
@@ -227,6 +226,8 @@ def loadgen_produce(t: Trial) -> Figure:
     topic = t.topic(f"paced-{t.variant}")
     load = [f"--topic={topic}", f"--rate={t.n}", f"--payload-file={file}", "--warmup=0s"]
     load += ["-b", address, f"--command-config={config}", f"--compression-type={codec}"]
+    # These are librdkafka's defaults.
+    load += ["--linger-ms=5", "--batch-size=1000000"]
     process = spawn(t.stack, t.home / "loadgen.log", *loadgen(t, *load))
     eventually(lambda: require(t.offsets(topic, LATEST)[0], "loadgen sends nothing"))
     first, before = t.offsets(topic, LATEST)[0], process_cpu_s(process.pid)
