@@ -19,4 +19,5 @@ pub(crate) mod producer_state;
 pub(crate) mod rejected_batches;
 pub(crate) mod remote_log;
 pub(crate) mod replicated;
+mod restored_state;
 mod waiters;

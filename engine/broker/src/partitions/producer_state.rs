@@ -9,6 +9,7 @@ use crate::partitions::checkpointed_state::CheckpointedState;
 use crate::partitions::doubts::Doubts;
 use crate::partitions::idle_producers::IdleProducers;
 use crate::partitions::log_walk::{walk, walk_while};
+use crate::partitions::restored_state::{Restored, crc_of};
 use config::logging::warning;
 use model::{Offset, ProducerId, RecordBatch};
 use partition::{Aborted, Producers};
@@ -46,62 +47,6 @@ pub(crate) struct Snapshot {
     pub(crate) end: Offset,
     bytes: Vec<u8>,
     changes: u64,
-}
-
-/// The CRC with which an encoded snapshot ends.
-fn crc_of(snapshot: &[u8]) -> u32 {
-    snapshot.last_chunk().map_or(0, |crc| u32::from_be_bytes(*crc))
-}
-
-/// The state from which recovery replays a log.
-struct Restored {
-    producers: Producers,
-    /// The offset up to which `producers` is complete.
-    from: Offset,
-    /// The entry of the directory's checkpoint, if the log has its bookmark.
-    entry: Option<Entry>,
-    /// These fields describe the partition's own file, as in `ProducerState`.
-    saved_to: Offset,
-    saved_changes: u64,
-    saved_crc: u32,
-    unsaved_bytes: u64,
-}
-
-impl Restored {
-    /// Loads the partition's own snapshot, and prefers the checkpoint's entry if that continues it.
-    async fn load(log: &Log, name: &str, mut entry: Option<Entry>) -> Self {
-        let (start, end) = (log.log_start(), log.log_end());
-        let stored = log.load_side_file(FILE).await.unwrap_or_else(|error| {
-            warning!("Ignored an unreadable producer snapshot.", partition = name, error = error);
-            None
-        });
-        let own = stored.and_then(|bytes| Some((Producers::decode(&bytes)?, crc_of(&bytes))));
-        // A repair may have truncated the log, and a snapshot beyond its end is invalid.
-        let ((producers, from), saved_crc) =
-            own.filter(|((_, to), _)| *to <= end).unwrap_or(((Producers::default(), start), 0));
-        if let Some(known) = &entry
-            && !log.has_bookmark(known.bookmark).await
-        {
-            entry = None;
-        }
-        let continues = |entry: &&Entry| {
-            entry.own_file_crc == saved_crc && entry.bookmark.at.offset > from.max(start)
-        };
-        let newer = entry
-            .as_ref()
-            .filter(continues)
-            .and_then(|entry| Some((Producers::decode(&entry.snapshot)?, entry.unsaved_bytes)));
-        let (saved_to, mut saved_changes) = (from, producers.changes());
-        let ((producers, from), unsaved_bytes) = match newer {
-            Some(((newer, to), unsaved_bytes)) => {
-                let is_saved = newer.encode(to) == producers.encode(to);
-                saved_changes = if is_saved { newer.changes() } else { u64::MAX };
-                ((newer, to), unsaved_bytes)
-            }
-            None => ((producers, from), 0),
-        };
-        Self { producers, from, entry, saved_to, saved_changes, saved_crc, unsaved_bytes }
-    }
 }
 
 /// A partition's producer state, and the progress of its snapshots.

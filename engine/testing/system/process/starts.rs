@@ -341,6 +341,8 @@ fn corruption_found_while_rebuilding_producer_state_keeps_log_online() {
     broker.stop();
     let length = |path: &PathBuf| std::fs::metadata(path).unwrap().len();
     flip(&segments(&data).into_iter().max_by_key(length).unwrap(), 500);
+    // Without the checkpoint, the start replays the log.
+    std::fs::remove_file(data.join("producer-checkpoint")).unwrap();
     let mut broker = start(&dirs);
     let mut client = broker.client();
     assert_eq!(client.produce("u", -1, &batch(3, 1)).unwrap(), (0, 3));
