@@ -12,6 +12,12 @@ use std::sync::Arc;
 /// fetch.
 const CHUNK_BYTES_MAX: usize = 1024 * 1024;
 
+/// The size limit of the chunks in objects of this size.
+#[must_use]
+pub fn chunk_bytes_max(object_bytes: usize) -> usize {
+    (object_bytes / 4).min(CHUNK_BYTES_MAX)
+}
+
 /// Returns the CRC of a batch's header. It identifies the batch, because the header includes the
 /// offset, the leader epoch and the records' CRC.
 #[must_use]
@@ -56,7 +62,7 @@ impl ObjectBuilder {
     /// Starts an object at an offset. `object_bytes` is the size at which the caller will finish
     /// it.
     pub fn new(base: Offset, object_bytes: usize, buffers: Arc<SpareChunks>) -> Self {
-        let chunk_bytes_max = (object_bytes / 4).min(CHUNK_BYTES_MAX);
+        let chunk_bytes_max = chunk_bytes_max(object_bytes);
         let (body, chunks) = (Vec::new(), Vec::new());
         Self {
             base,

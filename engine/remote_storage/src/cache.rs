@@ -1,63 +1,67 @@
-//! A shard's cache of downloaded chunks, within one memory limit for all shards.
+//! The broker's cache of downloaded chunks and footers, which all shards share.
 //!
-//! Under pressure, reading ahead stops first, and then downloads queue. A chunk that a reader has
-//! requested is kept until it is read or its reader has left, so that the reader advances.
+//! It evicts the least recently used chunk that no consumer claims (see `admission`). Under
+//! pressure, reading ahead stops first, and then downloads queue.
+// Any shard must be able to evict any chunk, and a consumer's partitions are on several shards. Only
+// reads from the bucket and closing connections take the lock, and never across an await.
+#![allow(clippy::disallowed_types)]
 
-use crate::{Chunk, Entry, Footer, ObjectName};
+use crate::admission::{Admission, ConsumerId, Extent, Fetch, Read, Wanted, charge_for};
+use crate::footer_cache::FooterCache;
+use crate::{Chunk, Entry, Footer, Head, ObjectName};
 use model::{Offset, TopicPartition};
 use partition::Aborted;
 use runtime::buffer::SharedBytes;
-use runtime::clock::{self, Nanos};
-use runtime::notify::Notify;
-use runtime::spare_chunks::SpareChunks;
-use runtime::timer;
-use runtime::turns::Turns;
-use std::cell::{Cell, RefCell};
+use runtime::clock::Nanos;
 use std::collections::BTreeMap;
-use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Each chunk counts as at least this size against the cache's memory limit, which bounds the
-/// number of chunks.
-const CHARGE_MIN: usize = 64 * 1024;
-/// A chunk that no reader uses for this time may be evicted under memory pressure, because its
-/// reader has probably left.
-const UNREAD_GRACE: Duration = Duration::from_secs(1);
-/// A chunk that is not used for this time is dropped even without pressure.
+/// An unclaimed chunk that is not used for this time is dropped even without pressure.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// A download that waits for cache memory tries to reserve it at this interval, because other
-/// shards do not notify it when they free memory.
-const RETRY: Duration = Duration::from_millis(5);
-/// The cached object footers of all shards take at most the cache's memory limit divided by this
-/// number.
+/// The footers take at most the cache's memory limit divided by this number.
 const FOOTERS_DIVISOR: usize = 16;
+/// A shard's download may take memory before one that has waited at most this much longer, because
+/// other shards only poll.
+const OVERTAKING_MAX: Duration = Duration::from_millis(20);
 
-/// The memory of all shards' caches.
-pub struct CacheMemory {
-    bytes_max: usize,
-    used: AtomicUsize,
-    /// The number of downloads that wait for memory.
-    waiting: AtomicUsize,
+/// A partition, and the end offset of a chunk.
+pub(crate) type Key = (TopicPartition, Offset);
+
+/// The chunks and footers of a broker, within one memory limit.
+pub struct ChunkCache {
+    /// The memory for chunks.
+    capacity: usize,
+    used: Arc<AtomicUsize>,
+    state: Mutex<State>,
 }
 
-/// An amount that is subtracted from a counter of `CacheMemory` when it is dropped.
-struct Charge {
-    memory: Arc<CacheMemory>,
-    counter: fn(&CacheMemory) -> &AtomicUsize,
-    amount: usize,
+struct State {
+    /// The chunks that are cached or being downloaded. Their offset ranges do not overlap.
+    slots: BTreeMap<Key, Slot>,
+    /// The cached chunks, by the number of their last use.
+    by_use: BTreeMap<u64, Key>,
+    uses: u64,
+    /// Since when each download that is first in its shard's queue has waited for memory.
+    waiting: BTreeMap<Key, Nanos>,
+    admission: Admission,
+    footers: FooterCache,
 }
 
-/// How far readers have read a cached chunk. Chunks in a later state are evicted first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Progress {
-    /// No reader has used it.
-    Unread,
-    /// A reader has stopped inside it.
-    Started,
-    /// A reader has reached its end.
-    Finished,
+/// A chunk's place in the bucket, with its content unless it is being downloaded.
+struct Slot {
+    extent: Extent,
+    object: ObjectName,
+    chunk: Option<Arc<CachedChunk>>,
+    last_use: (u64, Nanos),
+    is_unread: bool,
+}
+
+/// Memory of the cache, which is returned on drop.
+pub(crate) struct Charge {
+    used: Arc<AtomicUsize>,
+    bytes: usize,
 }
 
 /// A downloaded chunk of record batches whose checksum has been verified.
@@ -70,46 +74,86 @@ pub struct CachedChunk {
     pub aborted: Vec<Aborted>,
     /// The number of chunks that were being read ahead when it was requested.
     pub window: usize,
-    progress: Cell<Progress>,
-    used_at: Cell<Nanos>,
-    _charge: Charge,
+    /// The start and the end of its download.
+    pub(crate) downloaded: (Nanos, Nanos),
+    pub(crate) _charge: Charge,
 }
 
-/// A chunk's offsets, with its content unless it is being downloaded.
-struct Slot {
-    base: Offset,
-    chunk: Option<Rc<CachedChunk>>,
+/// What a fetch must do to get the records at an offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Availability {
+    /// It can read them.
+    Cached,
+    /// It starts their download, or joins it.
+    Download,
+    /// Their download is postponed, and the fetch should wait at most for this time.
+    Postponed(Duration),
 }
 
-/// A claim on the download of one chunk, which keeps other readers from downloading it too.
-/// Dropping it before completion lets other readers try again.
-pub struct Download {
-    cache: Rc<ChunkCache>,
-    key: (TopicPartition, Offset),
-    charge: Option<Charge>,
+fn extent_of(chunk: &Chunk) -> Extent {
+    Extent { base: chunk.base, end: chunk.end, bytes: chunk.bytes as usize }
 }
 
-/// The chunks and footers of one shard.
-pub struct ChunkCache {
-    memory: Arc<CacheMemory>,
-    /// The chunks that are cached or being downloaded, by partition and end offset. Their offset
-    /// ranges do not overlap.
-    slots: RefCell<BTreeMap<(TopicPartition, Offset), Slot>>,
-    footers: RefCell<BTreeMap<(TopicPartition, ObjectName), Rc<Footer>>>,
-    footer_bytes: Cell<usize>,
-    queue: Rc<Turns<()>>,
-    /// Notified whenever a download ends, with or without success.
-    ended: Notify,
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.used.fetch_sub(self.bytes, Relaxed);
+    }
 }
 
-fn charge_for(chunk_bytes: usize) -> usize {
-    SpareChunks::held_for(chunk_bytes).max(CHARGE_MIN)
+impl State {
+    /// The slots of a partition, from the one that covers or follows an offset.
+    fn slots_from(&self, id: TopicPartition, offset: Offset) -> impl Iterator<Item = &Slot> {
+        self.slots.range((id, offset.plus(1))..=(id, Offset(i64::MAX))).map(|(_, slot)| slot)
+    }
+
+    fn covering(&self, id: TopicPartition, offset: Offset) -> Option<&Slot> {
+        self.slots_from(id, offset).next().filter(|slot| slot.extent.base <= offset)
+    }
+
+    fn overlapping(&self, id: TopicPartition, chunk: &Chunk) -> impl Iterator<Item = &Slot> {
+        self.slots_from(id, chunk.base).take_while(|slot| slot.extent.base < chunk.end)
+    }
+
+    /// Records the use of a cached chunk.
+    fn touch(&mut self, key: Key, now: Nanos) -> Option<&mut Slot> {
+        let slot = self.slots.get_mut(&key).filter(|slot| slot.chunk.is_some())?;
+        self.by_use.remove(&slot.last_use.0);
+        self.uses += 1;
+        self.by_use.insert(self.uses, key);
+        slot.last_use = (self.uses, now);
+        Some(slot)
+    }
+
+    fn remove(&mut self, key: Key) {
+        self.slots.remove(&key).map(|slot| self.by_use.remove(&slot.last_use.0));
+    }
+
+    /// The cached chunks that no consumer claims and no task reads, least recently used first.
+    fn evictable(&self) -> impl Iterator<Item = (Key, &Slot)> {
+        self.by_use.values().map(|key| (*key, &self.slots[key])).filter(|((id, _), slot)| {
+            slot.chunk.as_ref().is_some_and(|chunk| Arc::strong_count(chunk) == 1)
+                && !self.admission.is_claimed(*id, slot.extent)
+        })
+    }
 }
 
-impl CacheMemory {
-    /// A limit of `bytes_max` for the caches of all shards.
+impl ChunkCache {
+    /// An empty cache that takes at most `bytes_max`.
     pub fn new(bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { bytes_max, used: AtomicUsize::new(0), waiting: AtomicUsize::new(0) })
+        let capacity = bytes_max - bytes_max / FOOTERS_DIVISOR;
+        let state = State {
+            slots: BTreeMap::new(),
+            by_use: BTreeMap::new(),
+            uses: 0,
+            waiting: BTreeMap::new(),
+            admission: Admission::new(capacity),
+            footers: FooterCache::new(bytes_max / FOOTERS_DIVISOR),
+        };
+        Arc::new(Self { capacity, used: Arc::default(), state: Mutex::new(state) })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The bytes of chunks that are cached or being downloaded.
@@ -117,270 +161,177 @@ impl CacheMemory {
         self.used.load(Relaxed)
     }
 
-    /// Reserves `amount` bytes of cache memory, or returns `None` if they do not fit. An empty
-    /// cache accepts any one chunk, because a batch above the limit could otherwise never be read.
-    fn take(self: &Arc<Self>, amount: usize) -> Option<Charge> {
-        let bytes_max = self.bytes_max - self.bytes_max / FOOTERS_DIVISOR;
-        let add = |used| (used == 0 || used + amount <= bytes_max).then_some(used + amount);
-        self.used.try_update(Relaxed, Relaxed, add).ok()?;
-        Some(Charge { memory: Arc::clone(self), counter: |memory| &memory.used, amount })
-    }
-
-    fn wait(self: &Arc<Self>) -> Charge {
-        self.waiting.fetch_add(1, Relaxed);
-        Charge { memory: Arc::clone(self), counter: |memory| &memory.waiting, amount: 1 }
-    }
-
-    fn is_short(&self) -> bool {
-        self.waiting.load(Relaxed) > 0
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        (self.counter)(&self.memory).fetch_sub(self.amount, Relaxed);
-    }
-}
-
-impl CachedChunk {
-    /// Records how far a reader has read this chunk, and the time. Returns true if the chunk was
-    /// unread.
-    pub fn on_read(&self, progress: Progress) -> bool {
-        self.used_at.set(clock::now());
-        self.progress.replace(progress) == Progress::Unread
-    }
-
-    fn may_give_way(&self, least: Progress, now: Nanos) -> bool {
-        // A reader that waits for memory goes before a chunk that was only read ahead.
-        let is_speculative = self.window > 1 && least == Progress::Started;
-        // A consumer of many partitions takes a while to reach each.
-        let grace = if least == Progress::Finished { IDLE_MAX / 3 } else { UNREAD_GRACE };
-        self.progress.get() >= least || is_speculative || now >= self.used_at.get() + grace
-    }
-}
-
-impl Download {
-    /// Reserves cache memory for the chunk, and waits if none is free. Waiting downloads are served
-    /// in the order of arrival.
-    pub async fn reserve(&mut self, chunk: &Chunk) {
-        let (cache, turn) = (&self.cache, self.cache.queue.take(()));
-        turn.wait().await;
-        let mut waiting = None;
-        loop {
-            self.charge = cache.charge(chunk, Progress::Started);
-            if self.charge.is_some() {
-                return;
-            }
-            waiting.get_or_insert_with(|| cache.memory.wait());
-            timer::sleep(RETRY).await;
-        }
-    }
-
-    /// Tries to reserve cache memory for a chunk that is read ahead, unless a download is waiting
-    /// for memory. Returns whether the memory is reserved.
-    pub fn try_reserve(&mut self, chunk: &Chunk) -> bool {
-        if !self.cache.memory.is_short() {
-            self.charge = self.cache.charge(chunk, Progress::Finished);
-        }
-        self.charge.is_some()
-    }
-
-    /// Puts the verified bytes into the cache. Memory must have been reserved.
-    pub fn complete(
-        mut self,
-        bytes: SharedBytes,
-        aborted: Vec<Aborted>,
-        window: usize,
-    ) -> Rc<CachedChunk> {
-        let chunk = Rc::new(CachedChunk {
-            bytes,
-            end: self.key.1,
-            aborted,
-            window,
-            progress: Cell::new(Progress::Unread),
-            used_at: Cell::new(clock::now()),
-            _charge: self.charge.take().expect("a download reserves its memory first"),
-        });
-        if let Some(slot) = self.cache.slots.borrow_mut().get_mut(&self.key) {
-            slot.chunk = Some(Rc::clone(&chunk));
-        }
-        chunk
-    }
-}
-
-impl Drop for Download {
-    fn drop(&mut self) {
-        let mut slots = self.cache.slots.borrow_mut();
-        if slots.get(&self.key).is_some_and(|slot| slot.chunk.is_none()) {
-            slots.remove(&self.key);
-        }
-        self.cache.ended.notify();
-    }
-}
-
-impl ChunkCache {
-    /// An empty cache that draws on `memory`.
-    pub fn new(memory: Arc<CacheMemory>) -> Rc<Self> {
-        Rc::new(Self {
-            memory,
-            slots: RefCell::default(),
-            footers: RefCell::default(),
-            footer_bytes: Cell::new(0),
-            queue: Rc::default(),
-            ended: Notify::default(),
-        })
-    }
-
-    /// The most chunks of this size that one reader may have downloaded ahead. The partitions that are
-    /// being read share half of the cache, or they would evict each other's unread chunks.
-    pub fn window_max(&self, chunk_bytes: usize) -> usize {
-        let (slots, mut last) = (self.slots.borrow(), None);
-        let is_finished = |chunk: &Rc<CachedChunk>| chunk.progress.get() == Progress::Finished;
-        let unfinished =
-            slots.iter().filter(|(_, slot)| !slot.chunk.as_ref().is_some_and(is_finished));
-        let partitions = unfinished.filter(|((id, _), _)| last.replace(*id) != Some(*id)).count();
-        self.memory.bytes_max / 2 / partitions.max(2) / charge_for(chunk_bytes)
-    }
-
     /// The cached chunk that covers an offset.
-    pub fn find(&self, id: TopicPartition, offset: Offset) -> Option<Rc<CachedChunk>> {
-        let slots = self.slots.borrow();
-        let ((of, _), slot) = slots.range((id, offset.plus(1))..).next()?;
-        slot.chunk.clone().filter(|_| *of == id && slot.base <= offset)
+    pub fn find(&self, id: TopicPartition, offset: Offset) -> Option<Arc<CachedChunk>> {
+        self.state().covering(id, offset)?.chunk.clone()
     }
 
-    /// Waits until none of the next `chunks` from an offset on is being downloaded.
-    pub async fn until_downloaded(&self, id: TopicPartition, offset: Offset, chunks: usize) {
-        let is_done = || {
-            let slots = self.slots.borrow();
-            let mut next = slots.range((id, offset.plus(1))..).take(chunks);
-            next.all(|((of, _), slot)| *of != id || slot.chunk.is_some()).then_some(())
-        };
-        self.ended.until(is_done).await;
-    }
-
-    /// Starts a download, unless the chunk is cached or a download of its offsets is in progress.
-    /// Chunks from before a compaction, which have other boundaries, are dropped.
-    pub fn begin(self: &Rc<Self>, id: TopicPartition, chunk: &Chunk) -> Option<Download> {
-        let (key, mut slots) = ((id, chunk.end), self.slots.borrow_mut());
-        let later = slots.range((id, chunk.base.plus(1))..);
-        let overlapping = later.take_while(|((of, _), slot)| *of == id && slot.base < chunk.end);
-        let stale = overlapping.map(|(other, slot)| {
-            let is_same = (*other, slot.base) == (key, chunk.base);
-            (slot.chunk.is_some() && !is_same).then_some(*other)
-        });
-        for other in stale.collect::<Option<Vec<_>>>()? {
-            slots.remove(&other);
-        }
-        slots.insert(key, Slot { base: chunk.base, chunk: None });
-        Some(Download { cache: Rc::clone(self), key, charge: None })
-    }
-
-    /// Drops the cached chunks of a data object that the head object (the partition's manifest in
-    /// the bucket) no longer lists. They may hold a value whose tombstone compaction will remove.
-    pub fn forget(&self, id: TopicPartition, entry: &Entry) {
-        let mut slots = self.slots.borrow_mut();
-        let within = slots.range((id, entry.base().plus(1))..(id, entry.end.plus(1)));
-        let cached = within.filter(|(_, slot)| slot.chunk.is_some()).map(|(key, _)| *key);
-        for key in cached.collect::<Vec<_>>() {
-            slots.remove(&key);
+    /// Notes that a fetch requests an offset, and decides whether its download may start. The chunk
+    /// is expected to have `bytes`.
+    pub fn request(
+        &self,
+        fetch: Fetch,
+        (id, offset): (TopicPartition, Offset),
+        bytes: usize,
+        now: Nanos,
+    ) -> Availability {
+        let mut state = self.state();
+        let slot = state.covering(id, offset);
+        let is_cached = slot.is_some_and(|slot| slot.chunk.is_some());
+        let wanted = slot.map_or(Wanted::Missing(bytes), |slot| Wanted::Present(slot.extent));
+        match state.admission.request(fetch, (id, offset), wanted, now) {
+            Ok(()) if is_cached => Availability::Cached,
+            Ok(()) => Availability::Download,
+            Err(wait) => Availability::Postponed(wait),
         }
     }
 
-    /// Waits until no download overlaps a chunk.
-    pub async fn until_settled(&self, id: TopicPartition, chunk: &Chunk) {
-        let is_settled = || {
-            let slots = self.slots.borrow();
-            let later = slots.range((id, chunk.base.plus(1))..);
-            let mut overlapping =
-                later.take_while(|((of, _), slot)| *of == id && slot.base < chunk.end);
-            overlapping.all(|(_, slot)| slot.chunk.is_some()).then_some(())
-        };
-        self.ended.until(is_settled).await;
+    /// Records that a consumer has read `bytes` of a chunk, and whether it needs no more of it.
+    /// Returns true if the chunk was unread.
+    pub fn on_read(
+        &self,
+        (consumer, id): (ConsumerId, TopicPartition),
+        chunk: &CachedChunk,
+        (bytes, is_finished): (usize, bool),
+        now: Nanos,
+    ) -> bool {
+        let (mut state, (began, ended)) = (self.state(), chunk.downloaded);
+        let duration = Duration::from_nanos(ended.since(began));
+        // A chunk that has lain in the cache for longer than its download took was early enough.
+        let awaited = (now <= ended + duration).then_some(duration);
+        let read = Read { bytes, finished: is_finished.then_some(chunk.end), awaited };
+        state.admission.on_read(consumer, id, read, now);
+        state.touch((id, chunk.end), now).is_some_and(|slot| std::mem::take(&mut slot.is_unread))
     }
 
-    /// Reserves cache memory for a chunk. To make room, it evicts chunks that have been read at
-    /// least as far as `least`. Returns `None` if that frees too little.
-    fn charge(&self, chunk: &Chunk, least: Progress) -> Option<Charge> {
-        let (mut slots, now) = (self.slots.borrow_mut(), clock::now());
-        loop {
-            if let Some(charge) = self.memory.take(charge_for(chunk.bytes as usize)) {
-                return Some(charge);
+    /// Lets a consumer's other partitions continue after a failed download.
+    pub fn on_failure(&self, consumer: ConsumerId, id: TopicPartition) {
+        self.state().admission.on_failure(consumer, id);
+    }
+
+    /// Ends the claims of a consumer that has disconnected.
+    pub fn on_closed(&self, consumer: ConsumerId) {
+        self.state().admission.on_closed(consumer);
+    }
+
+    /// The most chunks of this size that a consumer may read ahead in one partition.
+    pub fn read_ahead_max(&self, consumer: ConsumerId, chunk_bytes: usize) -> usize {
+        self.state().admission.read_ahead_max(consumer, chunk_bytes)
+    }
+
+    /// Claims those of these chunks for a consumer that need a download. Returns false if the
+    /// consumer may not read them all ahead.
+    pub fn claim_ahead(
+        &self,
+        (consumer, id): (ConsumerId, TopicPartition),
+        chunks: &[Chunk],
+        now: Nanos,
+    ) -> bool {
+        let mut state = self.state();
+        let missing = chunks.iter().filter(|chunk| state.covering(id, chunk.base).is_none());
+        let missing: Vec<Extent> = missing.map(extent_of).collect();
+        missing.is_empty() || state.admission.claim_ahead(consumer, id, &missing, now)
+    }
+
+    /// Whether any of the next `chunks` from an offset on is being downloaded.
+    pub(crate) fn is_downloading(&self, id: TopicPartition, from: Offset, chunks: usize) -> bool {
+        self.state().slots_from(id, from).take(chunks).any(|slot| slot.chunk.is_none())
+    }
+
+    /// Whether a download overlaps a chunk.
+    pub(crate) fn has_download_in(&self, id: TopicPartition, chunk: &Chunk) -> bool {
+        self.state().overlapping(id, chunk).any(|slot| slot.chunk.is_none())
+    }
+
+    /// Creates the slot for a download, unless the chunk is cached or a download of its offsets is in
+    /// progress. Chunks from before a compaction, which have other boundaries, are dropped.
+    pub(crate) fn begin(
+        &self,
+        id: TopicPartition,
+        object: ObjectName,
+        chunk: &Chunk,
+    ) -> Option<Key> {
+        let (mut state, extent) = (self.state(), extent_of(chunk));
+        let stale = state
+            .overlapping(id, chunk)
+            .map(|slot| (slot.chunk.is_some() && slot.extent != extent).then_some(slot.extent.end));
+        for end in stale.collect::<Option<Vec<_>>>()? {
+            state.remove((id, end));
+        }
+        let slot = Slot { extent, object, chunk: None, last_use: (0, Nanos(0)), is_unread: true };
+        state.slots.insert((id, chunk.end), slot);
+        Some((id, chunk.end))
+    }
+
+    /// Reserves the memory for a download, and evicts chunks to make room. If that frees too little,
+    /// a download that `waits` goes before later ones. An empty cache accepts any one chunk, because
+    /// a batch above the limit could otherwise never be read.
+    pub(crate) fn reserve(&self, key: Key, waits: bool, now: Nanos) -> Option<Charge> {
+        let mut state = self.state();
+        let bytes = charge_for(state.slots[&key].extent.bytes);
+        let since = waits.then(|| *state.waiting.entry(key).or_insert(now));
+        let is_earlier = |other: &Nanos| since.is_none_or(|since| *other + OVERTAKING_MAX < since);
+        if state.waiting.values().any(is_earlier) {
+            return None;
+        }
+        while self.used() > 0 && self.used() + bytes > self.capacity {
+            let oldest = state.evictable().next().map(|(key, _)| key);
+            match oldest {
+                Some(key) => state.remove(key),
+                None if waits && state.admission.reclaim(bytes, now) => {}
+                None => return None,
             }
-            let cached = slots.iter().filter_map(|(key, slot)| Some((*key, slot.chunk.as_ref()?)));
-            let evictable = cached.filter(|(_, chunk)| chunk.may_give_way(least, now));
-            let rank = |chunk: &CachedChunk| {
-                (std::cmp::Reverse(chunk.progress.get()), chunk.used_at.get())
-            };
-            let (key, _) = evictable.min_by_key(|(_, chunk)| rank(chunk))?;
-            slots.remove(&key);
+        }
+        state.waiting.remove(&key);
+        self.used.fetch_add(bytes, Relaxed);
+        Some(Charge { used: Arc::clone(&self.used), bytes })
+    }
+
+    /// Ends a download, with its chunk if it has succeeded.
+    pub(crate) fn end(&self, key: Key, chunk: Option<Arc<CachedChunk>>) {
+        let mut state = self.state();
+        state.waiting.remove(&key);
+        if let Some(now) = chunk.as_ref().map(|chunk| chunk.downloaded.1) {
+            state.slots.entry(key).and_modify(|slot| slot.chunk = chunk);
+            state.touch(key, now);
+        } else {
+            state.remove(key);
         }
     }
 
-    /// Drops idle chunks, and those that readers have seen if another shard waits for memory.
-    /// Returns whether anything is left.
-    pub fn trim(&self) -> bool {
-        let (mut slots, now) = (self.slots.borrow_mut(), clock::now());
-        let is_wanted = self.memory.is_short() && !self.queue.has_queue(&());
-        slots.retain(|_, slot| {
-            slot.chunk.as_ref().is_none_or(|chunk| {
-                let gives_way = is_wanted && chunk.may_give_way(Progress::Started, now);
-                !gives_way && now < chunk.used_at.get() + IDLE_MAX
-            })
-        });
-        if slots.is_empty() {
-            self.footers.take();
-            self.footer_bytes.set(0);
+    /// Drops the cached chunks of the data objects that a head object (the partition's manifest in
+    /// the bucket) does not list. They may hold a value whose tombstone compaction will remove.
+    pub fn forget_unlisted(&self, id: TopicPartition, head: &Head) {
+        let mut state = self.state();
+        let cached = state.slots_from(id, Offset::ZERO).filter(|slot| slot.chunk.is_some());
+        let unlisted = cached.filter(|slot| !head.names(slot.object)).map(|slot| slot.extent.end);
+        for end in unlisted.collect::<Vec<_>>() {
+            state.remove((id, end));
         }
-        !slots.is_empty()
+    }
+
+    /// Drops idle chunks, and the claims of consumers that have left. Returns whether anything is left.
+    pub fn trim(&self, now: Nanos) -> bool {
+        let mut state = self.state();
+        let has_consumers = state.admission.expire(now);
+        let idle = state.evictable().take_while(|(_, slot)| now >= slot.last_use.1 + IDLE_MAX);
+        for key in idle.map(|(key, _)| key).collect::<Vec<_>>() {
+            state.remove(key);
+        }
+        let is_used = has_consumers || !state.slots.is_empty();
+        if !is_used {
+            state.footers.clear();
+        }
+        is_used
     }
 
     /// The cached footer of an object.
-    pub fn footer(&self, id: TopicPartition, name: ObjectName) -> Option<Rc<Footer>> {
-        self.footers.borrow().get(&(id, name)).cloned()
+    pub fn footer(&self, id: TopicPartition, name: ObjectName) -> Option<Arc<Footer>> {
+        self.state().footers.get((id, name))
     }
 
-    /// Caches an object's footer, whose encoded size is `bytes`. The memory for footers is divided
-    /// equally among this number of `shards`.
-    pub fn keep_footer(
-        &self,
-        key: (TopicPartition, ObjectName),
-        footer: Rc<Footer>,
-        bytes: usize,
-        shards: usize,
-    ) {
-        // A decoded footer is up to twice as large.
-        let bytes = 2 * bytes;
-        if self.footer_bytes.get() + bytes > self.memory.bytes_max / FOOTERS_DIVISOR / shards {
-            self.footers.take();
-            self.footer_bytes.set(0);
-        }
-        self.footer_bytes.set(self.footer_bytes.get() + bytes);
-        self.footers.borrow_mut().insert(key, footer);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use model::{PartitionIndex, TopicId};
-
-    #[test]
-    fn partitions_that_are_being_read_share_the_read_ahead_window() {
-        let cache = ChunkCache::new(CacheMemory::new(400 * CHARGE_MIN));
-        let windows = [1, 2, 20, 300].map(|partitions| {
-            for index in 0..partitions {
-                let id =
-                    TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(index) };
-                for end in [1, 2].map(Offset) {
-                    cache
-                        .slots
-                        .borrow_mut()
-                        .insert((id, end), Slot { base: end.plus(-1), chunk: None });
-                }
-            }
-            cache.window_max(1)
-        });
-        assert_eq!(windows, [100, 100, 10, 0]);
+    /// Caches an object's footer.
+    pub fn keep_footer(&self, id: TopicPartition, entry: &Entry, footer: Arc<Footer>) {
+        self.state().footers.insert((id, entry.name), footer, entry.footer_bytes as usize);
     }
 }

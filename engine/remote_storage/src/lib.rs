@@ -9,6 +9,9 @@
 //! `rebuild` and `salvage` recover a head from its objects, and `checkpoint` detects rollbacks.
 #![forbid(unsafe_code)]
 
+pub mod admission;
+#[cfg(test)]
+mod admission_tests;
 pub mod builder;
 pub mod cache;
 pub mod chain;
@@ -18,8 +21,10 @@ mod compaction;
 pub mod concurrent;
 pub mod cut;
 pub mod cut_point;
+pub mod downloads;
 mod encoding;
 pub mod failure;
+mod footer_cache;
 mod head;
 pub mod holdings;
 mod layout;

@@ -174,8 +174,7 @@ impl Archive {
         Footer::decode(&bytes, entry).ok_or(Failure::Corrupt(key))
     }
 
-    /// Reads a whole object with one request. Returns its footer, and the unverified bytes of its
-    /// chunks.
+    /// Reads a whole object with one request. Returns its footer, and the bytes of its chunks.
     pub async fn whole(
         &self,
         id: TopicPartition,
@@ -184,11 +183,12 @@ impl Archive {
         let key = self.layout.object(id, entry.name);
         let lengths =
             [entry.data_bytes as usize, entry.snapshot_bytes as usize, entry.footer_bytes as usize];
-        match &self.bucket_of(entry.name).get_parts(&key, 0, &lengths).await?[..] {
-            [data, _, footer] => Footer::decode(footer, entry).map(|footer| (footer, data.clone())),
-            _ => None,
-        }
-        .ok_or(Failure::Corrupt(key))
+        let parts = self.bucket_of(entry.name).get_parts(&key, 0, &lengths).await?;
+        let [data, _, footer] = &parts[..] else { return Err(Failure::Corrupt(key)) };
+        let is_intact =
+            |chunk: &Chunk| chunk.matches(&data[chunk.position as usize..][..chunk.bytes as usize]);
+        let footer = Footer::decode(footer, entry).filter(|it| it.chunks.iter().all(is_intact));
+        Ok((footer.ok_or(Failure::Corrupt(key))?, data.clone()))
     }
 
     /// Visits the batches of an object in order, until `visit` returns false. Returns the footer.

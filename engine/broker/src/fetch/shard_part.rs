@@ -10,6 +10,7 @@ use partition::Producers;
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::page_cache::FileRange;
 use std::sync::Arc;
+use std::time::Duration;
 use storage::Log;
 use wire::fetch::{AbortedTransaction, FetchResult};
 
@@ -36,6 +37,8 @@ pub(crate) struct ShardPart {
     pub(crate) respond_now: bool,
     /// Set if a limit has kept readable records out of the response.
     pub(crate) has_more: bool,
+    /// Set if a download from the bucket is postponed: the longest time that the fetch should wait.
+    pub(crate) wait_max: Option<Duration>,
     /// The shard that read these results. `is_refreshed` says that it read them again on its own
     /// for a waiting fetch, after which it sends no further update by itself.
     pub(crate) from: usize,
@@ -81,6 +84,11 @@ impl ShardPart {
     /// Whether the response must be sent regardless of its size.
     pub(crate) fn is_urgent(&self) -> bool {
         self.failed || self.respond_now || self.others.iter().any(|other| other.is_urgent())
+    }
+
+    /// The shortest time to which any shard limits the fetch's wait.
+    pub(crate) fn shortest_wait(&self) -> Option<Duration> {
+        self.others.iter().filter_map(|other| other.wait_max).chain(self.wait_max).min()
     }
 
     /// Whether a limit has kept readable records of any shard out of the response.
@@ -132,6 +140,7 @@ impl ShardPart {
         self.files.clear();
         (self.bytes, self.failed, self.respond_now, self.has_more) = (0, false, false, false);
         (self.demand, self.shared_bytes, self.lacking_bytes) = (0, 0, 0);
+        self.wait_max = None;
         self.held.iter().for_each(|held| held.set(0));
     }
 

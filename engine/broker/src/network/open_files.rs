@@ -4,6 +4,7 @@
 //! Connections therefore never use the logs' share.
 
 use crate::network::slots::{Slot, Slots};
+use crate::shard::remote_storage::READS_MIN;
 use config::Config;
 use model::io_sizes::TRANSIT_RANGE_BYTES_MAX;
 use std::sync::Arc;
@@ -43,7 +44,7 @@ pub(crate) fn of_controller(limit: u64) -> usize {
 
 /// The connections to the object store, which take at most a quarter of `limit`.
 pub(crate) fn of_store(limit: u64, shards: usize, config: &Config) -> u64 {
-    let of_broker = config.remote.uploads_max + 2 * of_transit(limit, config);
+    let of_broker = READS_MIN + config.remote.uploads_max + 2 * of_transit(limit, config);
     (STORE_CONNECTIONS_OF_SHARD * shards as u64 + of_broker as u64).min(limit / 4)
 }
 

@@ -5,7 +5,6 @@ use crate::remote_storage::reads;
 use crate::shard::shard::Shard;
 use model::Offset;
 use model::limits::DECOMPRESSED_BYTES_MAX;
-use remote_storage::cache::Progress;
 use remote_storage::failure::Failure;
 use remote_storage::{Chunk, Head};
 use runtime::Slice;
@@ -117,7 +116,6 @@ async fn find_remote(
             continue;
         };
         let cached = reads::load(shard, id, chunk.base.max(from)).await?;
-        cached.on_read(Progress::Finished);
         let _memory = shard.budgets.decompression.take(DECOMPRESSED_BYTES_MAX).await;
         let mut scratch = Vec::new();
         for batch in Chunk::batches(&cached.bytes) {
@@ -142,9 +140,9 @@ pub(crate) async fn read(
     out: &mut Vec<SharedBytes>,
 ) -> Result<(), Failure> {
     if hosted.is_remote(offset) {
-        Box::pin(reads::load(shard, hosted.id, offset)).await?;
-        reads::read_cached(shard, hosted.id, (offset, below), bytes_max, out)
-            .map_err(|_| Failure::Ended)?;
+        // The chunk is not evicted while this task holds it.
+        let _chunk = Box::pin(reads::load(shard, hosted.id, offset)).await?;
+        reads::read_cached(shard, hosted, None, (offset, below), bytes_max, out);
     } else if hosted.log.read_cached(offset, bytes_max, below, out) == Read::Miss {
         hosted.log.read_disk(offset, bytes_max, below, out).await?;
     }

@@ -80,7 +80,7 @@ pub(crate) fn put(node: &Node, shards: &[&TierFigures], out: &mut String) {
     let cut_ms = Some(node.remote.cut_ms.load(Relaxed)).filter(|ms| *ms != i64::MIN);
     put_metric(out, "weir_remote_cut_age_seconds", cut_ms.map_or(f64::NAN, age_s));
     put_metric(out, "weir_remote_stored_bytes", sum(|shard| shard.stored_bytes));
-    put_metric(out, "weir_remote_cache_bytes", node.remote.cache_memory.used());
+    put_metric(out, "weir_remote_cache_bytes", node.remote.cache.used());
     put_metric(out, "weir_remote_corrupt_objects_total", node.remote.corrupt_objects.load(Relaxed));
     put_metric(out, "weir_remote_bootstraps_total", node.remote.bootstraps.load(Relaxed));
 }

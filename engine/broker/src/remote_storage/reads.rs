@@ -1,10 +1,10 @@
 //! Serves records from the bucket.
 //!
 //! A fetch reads only the cache. On a miss it gets nothing for that partition, and a download
-//! starts that belongs to the shard and wakes the partition's fetches. Cold partitions therefore
-//! load in parallel, and hot ones never wait. A download that waits for memory or for the throttle
-//! ends when no fetch asks for it any more. A request that has been sent completes, so that a consumer
-//! that fetches rarely still advances.
+//! starts, if `remote_storage::admission` admits it, that belongs to the shard and wakes the
+//! partition's fetches. Cold partitions therefore load in parallel, and hot ones never wait. A
+//! download that waits for memory or for the throttle ends when no fetch requests it any more. A
+//! request that has been sent completes, so that a consumer that fetches rarely still advances.
 
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::remote_storage::aborted_list::AbortedList;
@@ -13,18 +13,22 @@ use crate::shard::shard::Shard;
 use config::logging::event;
 use model::{ErrorCode, Offset, ProducerId, TopicPartition};
 use partition::Aborted;
-use remote_storage::cache::{CachedChunk, Download, Progress};
+use remote_storage::admission::{ConsumerId, Fetch};
+use remote_storage::builder::chunk_bytes_max;
+use remote_storage::cache::{Availability, CachedChunk};
+use remote_storage::downloads::Download;
 use remote_storage::failure::Failure;
-use remote_storage::{Chunk, Entry, Footer, Head, ObjectName};
+use remote_storage::objects::Archive;
+use remote_storage::{Chunk, Entry, Footer, Head};
 use runtime::buffer::SharedBytes;
-use runtime::turns::Turn;
 use runtime::{clock, spawn, timer};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// After a failed download, fetches of its offset get an error for this time.
 const RETRY: Duration = Duration::from_secs(1);
-const TRIM_INTERVAL: Duration = Duration::from_millis(50);
+const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 const THROTTLE_WAIT: Duration = Duration::from_millis(20);
 /// The number of offsets that a shard's fetches may wait for. Further fetches wait until their
 /// timeout.
@@ -40,30 +44,32 @@ const SMALL_BYTES: u64 = 256 * 1024;
 const CHUNKS_PER_REQUEST: usize = 4;
 /// A fetch waits for further chunks if they would add this much to it.
 const LARGE_GAP_BYTES: usize = 1024 * 1024;
-/// That wait ends before the one of a default fetch, and before unread chunks may be evicted.
+/// That wait ends before the one of a default fetch.
 const AWAIT_MAX: Duration = Duration::from_millis(400);
 /// A partition remembers this number of offsets at which a fetch has waited for further chunks.
 const AWAITED_MAX: usize = 1024;
 /// A partition remembers this number of offset ranges without records.
 const EMPTY_RANGES_MAX: usize = 1024;
+/// The reads of a share group within this time count as one fetch.
+const SHARE_FETCH_NS: u64 = 250_000_000;
 
 /// Returns the offset at which a consumer's read must start to get a record, as far as the cached
 /// chunks show. The result is remembered, because the cache may not hold all those chunks at once.
 pub(crate) fn skip_empty_chunks(
     shard: &Shard,
     hosted: &HostedPartition,
-    offset: Offset,
-    below: Offset,
+    consumer: ConsumerId,
+    (offset, below): (Offset, Offset),
 ) -> Offset {
     let mut ranges = hosted.tier.empty_ranges.borrow_mut();
     let mut next = ranges.get(&offset).copied().filter(|end| *end < below).unwrap_or(offset);
     while hosted.is_remote(next)
-        && let Some(chunk) = shard.remote.cache.find(hosted.id, next)
+        && let Some(chunk) = shard.node.remote.cache.find(hosted.id, next)
         && let end = chunk.end.min(hosted.log.log_start())
         && end < below
         && Chunk::batches(&chunk.bytes).all(|it| it.last_offset() < next || it.record_count() == 0)
     {
-        on_read(shard, hosted.id, &chunk, Progress::Finished);
+        on_read(shard, (consumer, hosted.id), &chunk, (chunk.bytes.len(), true));
         if ranges.len() == EMPTY_RANGES_MAX {
             ranges.clear();
         }
@@ -73,14 +79,24 @@ pub(crate) fn skip_empty_chunks(
     next
 }
 
-/// Records a read of a cached chunk, and reads ahead if the reader is sequential.
-fn on_read(shard: &Shard, id: TopicPartition, chunk: &CachedChunk, progress: Progress) {
-    if chunk.on_read(progress) {
-        let most = WINDOW_MAX.min(shard.remote.cache.window_max(chunk.bytes.len()));
+/// Records a read of a cached chunk, with its size and whether it finishes the chunk. Reads ahead
+/// if the consumer is the chunk's first reader.
+fn on_read(
+    shard: &Shard,
+    (consumer, id): (ConsumerId, TopicPartition),
+    chunk: &CachedChunk,
+    read: (usize, bool),
+) {
+    let cache = &shard.node.remote.cache;
+    if cache.on_read((consumer, id), chunk, read, clock::now()) {
+        let most = WINDOW_MAX.min(cache.read_ahead_max(consumer, chunk.bytes.len()));
         let is_small =
             chunk.bytes.len() < SMALL_CHUNK_BYTES.min(shard.node.config.remote.object_bytes / 16);
         let growth = if is_small { 16 } else { 2 * chunk.window };
-        spawn(read_ahead(shard.rc(), id, chunk.end, most.min(growth * chunk.window)));
+        if most > 0 {
+            let window = most.min(growth * chunk.window);
+            spawn(read_ahead(shard.rc(), (consumer, id), chunk.end, window));
+        }
     }
 }
 
@@ -89,10 +105,12 @@ fn on_read(shard: &Shard, id: TopicPartition, chunk: &CachedChunk, progress: Pro
 pub(crate) fn awaits_more(
     shard: &Shard,
     hosted: &HostedPartition,
+    consumer: ConsumerId,
     (offset, below): (Offset, Offset),
     bytes_max: usize,
 ) -> bool {
-    let (id, below, cache) = (hosted.id, below.min(hosted.log.log_start()), &shard.remote.cache);
+    let (id, below, cache) =
+        (hosted.id, below.min(hosted.log.log_start()), &shard.node.remote.cache);
     let (mut next, mut bytes, mut chunks) = (offset, 0, 0);
     while bytes + LARGE_GAP_BYTES <= bytes_max && next < below {
         if let Some(chunk) = cache.find(id, next) {
@@ -106,17 +124,20 @@ pub(crate) fn awaits_more(
             }
             return is_waiting;
         }
+        let chunk_bytes = (bytes / chunks).max(1);
+        let window = (bytes_max - bytes).div_ceil(chunk_bytes).min(WINDOW_MAX);
+        let (window, shard) = (window.min(cache.read_ahead_max(consumer, chunk_bytes)), shard.rc());
+        if window == 0 {
+            return false;
+        }
         if awaited.len() == AWAITED_MAX {
             awaited.clear();
         }
         awaited.insert(offset, true);
-        let chunk_bytes = (bytes / chunks).max(1);
-        let window = (bytes_max - bytes).div_ceil(chunk_bytes).min(WINDOW_MAX);
-        let (window, shard) = (window.min(cache.window_max(chunk_bytes)), shard.rc());
         spawn(async move {
             let mut downloads = Box::pin(async {
-                read_ahead(Rc::clone(&shard), id, next, window).await;
-                until_downloaded(&shard, id, next, window).await;
+                read_ahead(Rc::clone(&shard), (consumer, id), next, window).await;
+                shard.remote.downloads.until_downloaded(id, next, window).await;
             });
             let is_late = timer::within(AWAIT_MAX, downloads.as_mut()).await.is_none();
             if let Some(hosted) = shard.replica(id) {
@@ -132,40 +153,22 @@ pub(crate) fn awaits_more(
     false
 }
 
-/// Waits until none of the `window` chunks from an offset on is being downloaded.
-async fn until_downloaded(shard: &Shard, id: TopicPartition, from: Offset, window: usize) {
-    // The cache learns of a small object's chunks only when they have arrived.
-    let head = shard.replica(id).and_then(|hosted| hosted.tier.head());
-    let entries = head.iter().flat_map(|head| head.entries_from(from)).take(window);
-    for entry in entries.filter(|entry| is_small(shard, entry)) {
-        shard.remote.reading.take((id, Some(entry.name))).wait().await;
-    }
-    shard.remote.cache.until_downloaded(id, from, window).await;
-}
-
 /// Appends whole batches from the one that holds `offset`, below `below` and up to `bytes_max`, but
 /// at least one with records. Returns the aborted transactions among them. Appends nothing if they
-/// are not cached.
-///
-/// # Errors
-/// `KafkaStorageError` after a failed download. An offset is never out of range here, because
-/// consumers would then skip records.
+/// are not cached. `consumer` has requested the offset.
 pub(crate) fn read_cached(
     shard: &Shard,
-    id: TopicPartition,
+    hosted: &HostedPartition,
+    consumer: Option<ConsumerId>,
     (offset, below): (Offset, Offset),
     bytes_max: usize,
     out: &mut Vec<SharedBytes>,
-) -> Result<Vec<Aborted>, ErrorCode> {
+) -> Vec<Aborted> {
     let (mut next, mut total, mut aborted) = (offset, 0, AbortedList::default());
     let mut has_records = false;
-    while next < below {
-        let Some(chunk) = shard.remote.cache.find(id, next) else {
-            if total == 0 {
-                request(shard, id, offset)?;
-            }
-            break;
-        };
+    while next < below
+        && let Some(chunk) = shard.node.remote.cache.find(hosted.id, next)
+    {
         let (from, mut range) = (next, 0..0);
         for batch in Chunk::batches(&chunk.bytes) {
             let bytes = batch.bytes().len();
@@ -185,30 +188,66 @@ pub(crate) fn read_cached(
         if range.is_empty() {
             break;
         }
+        if let Some(consumer) = consumer {
+            let is_finished = next >= chunk.end || !hosted.is_remote(next);
+            on_read(shard, (consumer, hosted.id), &chunk, (range.len(), is_finished));
+        }
         // A small part must not keep the whole chunk in memory after its eviction.
         out.push(match range.len() < chunk.bytes.len() / 2 {
             true => SharedBytes::copy_of(&chunk.bytes[range]),
             false => chunk.bytes.slice(range),
         });
         aborted.add(&chunk.aborted, from..next);
-        let progress = if next < chunk.end { Progress::Started } else { Progress::Finished };
-        on_read(shard, id, &chunk, progress);
-        if progress == Progress::Started {
+        if next < chunk.end {
             break;
         }
     }
-    Ok(aborted.finish())
+    aborted.finish()
 }
 
-fn request(shard: &Shard, id: TopicPartition, offset: Offset) -> Result<(), ErrorCode> {
-    let mut requested = shard.remote.requested.borrow_mut();
-    match requested.get(&(id, offset)) {
-        Some(None) => return Err(ErrorCode::KafkaStorageError),
-        None if requested.len() >= REQUESTED_MAX => return Ok(()),
-        _ => {}
+/// The current fetch of a share group. Its members take the records of each partition in order, so
+/// they count as one consumer.
+pub(crate) fn share_fetch(group: &str) -> Fetch {
+    let (consumer, number) = (ConsumerId::of(group), clock::now().0 / SHARE_FETCH_NS);
+    Fetch { consumer, number, bytes_max: 0, partition_bytes_max: 0 }
+}
+
+/// Notes that a fetch requests an offset in the bucket, and starts its download if that is needed
+/// and admitted. If it is postponed, returns the longest time that the fetch should wait.
+///
+/// # Errors
+/// `KafkaStorageError` after a failed download. An offset is never out of range here, because
+/// consumers would then skip records.
+pub(crate) fn request(
+    shard: &Shard,
+    hosted: &HostedPartition,
+    fetch: Fetch,
+    offset: Offset,
+) -> Result<Option<Duration>, ErrorCode> {
+    let (id, cache) = (hosted.id, &shard.node.remote.cache);
+    let has_failed = shard.remote.requested.borrow().get(&(id, offset)) == Some(&None);
+    if has_failed && cache.find(id, offset).is_none() {
+        cache.on_failure(fetch.consumer, id);
+        return Err(ErrorCode::KafkaStorageError);
     }
-    if requested.insert((id, offset), Some(clock::now())).is_some() {
-        return Ok(());
+    keep_trimming(shard);
+    let object_bytes = hosted.tier.head().and_then(|head| Some(head.entry_at(offset)?.data_bytes));
+    let bytes = chunk_bytes_max(shard.node.config.remote.object_bytes)
+        .min(object_bytes.map_or(usize::MAX, |bytes| bytes as usize));
+    match cache.request(fetch, (id, offset), bytes, clock::now()) {
+        Availability::Cached => {}
+        Availability::Download => download(shard, id, offset),
+        Availability::Postponed(wait_max) => return Ok(Some(wait_max)),
+    }
+    Ok(None)
+}
+
+/// Starts the download for the fetches of an offset, or keeps it alive.
+fn download(shard: &Shard, id: TopicPartition, offset: Offset) {
+    let mut requested = shard.remote.requested.borrow_mut();
+    let is_full = requested.len() >= REQUESTED_MAX && !requested.contains_key(&(id, offset));
+    if is_full || requested.insert((id, offset), Some(clock::now())).is_some() {
+        return;
     }
     let shard = shard.rc();
     spawn(async move {
@@ -226,7 +265,6 @@ fn request(shard: &Shard, id: TopicPartition, offset: Offset) -> Result<(), Erro
         }
         shard.remote.requested.borrow_mut().remove(&(id, offset));
     });
-    Ok(())
 }
 
 /// Counts and logs a failed read.
@@ -244,14 +282,25 @@ pub(super) fn report(shard: &Shard, id: TopicPartition, offset: Offset, failure:
 /// Remembers a head object (the partition's manifest in the bucket) that was read or written, and
 /// drops the cached chunks of the data objects that it no longer lists.
 pub(super) fn see(shard: &Shard, hosted: &HostedPartition, head: &Rc<Head>) {
-    if let Some(before) = hosted.tier.head().filter(|before| before.sequence < head.sequence) {
-        let replaced = before.entries.iter().filter(|entry| !head.names(entry.name));
-        for entry in replaced {
-            shard.remote.cache.forget(hosted.id, entry);
+    let before = hosted.tier.head();
+    // A partition that has moved to this shard has chunks in the cache, but no head.
+    if before.as_ref().is_none_or(|before| before.sequence < head.sequence) {
+        shard.node.remote.cache.forget_unlisted(hosted.id, head);
+        if before.is_some_and(|before| before.entries.iter().any(|it| !head.names(it.name))) {
             hosted.tier.empty_ranges.borrow_mut().clear();
         }
     }
     hosted.tier.see(head);
+}
+
+/// Sends a request to the store, within the broker's limit on concurrent ones.
+async fn send<T>(
+    shard: &Shard,
+    request: impl AsyncFnOnce(&Archive) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let archive = shard.remote.readable().await?;
+    let _permit = shard.remote.downloads.permit().await;
+    request(&archive).await
 }
 
 /// Returns the head object (the partition's manifest in the bucket): the cached version if
@@ -267,7 +316,7 @@ pub(super) async fn head(
     if let Some(known) = known.filter(|known| is_enough(known)) {
         return Ok(known);
     }
-    let head = shard.remote.readable().await?.head(id).await?.head;
+    let head = send(shard, async |archive| archive.head(id).await).await?.head;
     shard.replica(id).inspect(|hosted| see(shard, hosted, &head));
     Ok(head)
 }
@@ -277,16 +326,29 @@ pub(super) async fn footer(
     shard: &Shard,
     id: TopicPartition,
     entry: &Entry,
-) -> Result<Rc<Footer>, Failure> {
-    let (cache, turn) = (&shard.remote.cache, shard.remote.reading.take((id, Some(entry.name))));
+) -> Result<Arc<Footer>, Failure> {
+    let (cache, turn) =
+        (&shard.node.remote.cache, shard.remote.reading.take((id, Some(entry.name))));
     turn.wait().await;
     if let Some(footer) = cache.footer(id, entry.name) {
         return Ok(footer);
     }
-    let footer = Rc::new(shard.remote.readable().await?.footer(id, entry).await?);
-    let bytes = entry.footer_bytes as usize;
-    cache.keep_footer((id, entry.name), Rc::clone(&footer), bytes, shard.routes.active_shards());
+    let footer = Arc::new(send(shard, async |archive| archive.footer(id, entry).await).await?);
+    cache.keep_footer(id, entry, Arc::clone(&footer));
+    keep_trimming(shard);
     Ok(footer)
+}
+
+/// The footer by which an object is downloaded. A small object counts as one chunk, and its real
+/// footer arrives with that chunk.
+async fn layout(shard: &Shard, id: TopicPartition, entry: &Entry) -> Result<Arc<Footer>, Failure> {
+    if !is_small(shard, entry) {
+        return footer(shard, id, entry).await;
+    }
+    let (base, bytes) = (entry.base(), entry.data_bytes as u32);
+    let Entry { end, max_timestamp, .. } = *entry;
+    let chunks = vec![Chunk { base, end, position: 0, bytes, crc: 0, max_timestamp }];
+    Ok(Arc::new(Footer { chunks, aborted: Vec::new() }))
 }
 
 /// Returns the chunk that covers an offset, and downloads it if necessary.
@@ -294,7 +356,7 @@ pub(crate) async fn load(
     shard: &Rc<Shard>,
     id: TopicPartition,
     offset: Offset,
-) -> Result<Rc<CachedChunk>, Failure> {
+) -> Result<Arc<CachedChunk>, Failure> {
     load_for(shard, id, offset, Reader::Task).await
 }
 
@@ -303,8 +365,8 @@ async fn load_for(
     id: TopicPartition,
     offset: Offset,
     reader: Reader,
-) -> Result<Rc<CachedChunk>, Failure> {
-    if let Some(chunk) = shard.remote.cache.find(id, offset) {
+) -> Result<Arc<CachedChunk>, Failure> {
+    if let Some(chunk) = shard.node.remote.cache.find(id, offset) {
         return Ok(chunk);
     }
     let known = head(shard, id, |head| offset < head.end).await?;
@@ -324,28 +386,24 @@ async fn load_by(
     offset: Offset,
     head: &Head,
     reader: Reader,
-) -> Result<Rc<CachedChunk>, Failure> {
+) -> Result<Arc<CachedChunk>, Failure> {
     let entry = head.entry_at(offset).ok_or_else(|| {
         Failure::Mismatch(format!(
             "the bucket has only the offsets from {} to {}",
             head.start, head.end
         ))
     })?;
-    if is_small(shard, entry) {
-        let turn = shard.remote.reading.take((id, Some(entry.name)));
-        load_small(shard, id, (head, entry), turn, reader).await?;
-    }
-    let (footer, cache) = (footer(shard, id, entry).await?, &shard.remote.cache);
+    let (footer, downloads) = (layout(shard, id, entry).await?, &shard.remote.downloads);
     let chunk = &footer.chunks[footer.chunk_index(offset)];
     loop {
-        if let Some(cached) = cache.find(id, offset) {
+        if let Some(cached) = shard.node.remote.cache.find(id, offset) {
             return Ok(cached);
         }
-        let Some(mut download) = cache.begin(id, chunk) else {
-            reader.wait(shard, id, cache.until_settled(id, chunk)).await?;
+        let Some(mut download) = downloads.begin(id, entry.name, chunk) else {
+            reader.wait(shard, id, downloads.until_settled(id, chunk)).await?;
             continue;
         };
-        reader.wait(shard, id, download.reserve(chunk)).await?;
+        reader.wait(shard, id, download.reserve()).await?;
         let wanted = vec![(download, *chunk)];
         let loaded = fetch(shard, id, (head, entry, &footer), wanted, reader).await?.pop();
         return loaded.ok_or(Failure::Ended)?;
@@ -354,35 +412,6 @@ async fn load_by(
 
 fn is_small(shard: &Shard, entry: &Entry) -> bool {
     entry.object_bytes() <= SMALL_BYTES.min(shard.node.config.remote.object_bytes as u64 / 4)
-}
-
-/// Downloads a small object with one request, unless its footer is cached already. Caches the
-/// footer, and as many chunks as the free memory allows. `turn` orders the readers of the object.
-async fn load_small(
-    shard: &Rc<Shard>,
-    id: TopicPartition,
-    (head, entry): (&Head, &Entry),
-    turn: Turn<(TopicPartition, Option<ObjectName>)>,
-    reader: Reader,
-) -> Result<(), Failure> {
-    let cache = &shard.remote.cache;
-    turn.wait().await;
-    if cache.footer(id, entry.name).is_some() {
-        return Ok(());
-    }
-    reader.wait(shard, id, begin_download(shard, entry.data_bytes as usize)).await?;
-    let (footer, data) = shard.remote.readable().await?.whole(id, entry).await?;
-    let footer = Rc::new(footer);
-    let (key, shards) = ((id, entry.name), shard.routes.active_shards());
-    cache.keep_footer(key, Rc::clone(&footer), entry.footer_bytes as usize, shards);
-    let reserve = |chunk: &Chunk| {
-        let bytes =
-            data.slice(chunk.position as usize..chunk.position as usize + chunk.bytes as usize);
-        let mut download = cache.begin(id, chunk).filter(|_| chunk.matches(&bytes))?;
-        download.try_reserve(chunk).then_some(((download, *chunk), Ok(bytes)))
-    };
-    complete(shard, id, (head, entry, &footer), footer.chunks.iter().filter_map(reserve), reader);
-    Ok(())
 }
 
 /// Waits until the broker's limit on downloads allows these bytes.
@@ -401,11 +430,16 @@ async fn fetch(
     (head, entry, footer): (&Head, &Entry, &Footer),
     wanted: Vec<(Download, Chunk)>,
     reader: Reader,
-) -> Result<Vec<Result<Rc<CachedChunk>, Failure>>, Failure> {
+) -> Result<Vec<Result<Arc<CachedChunk>, Failure>>, Failure> {
     let chunks: Vec<Chunk> = wanted.iter().map(|(_, chunk)| *chunk).collect();
     let bytes = chunks.iter().map(|chunk| chunk.bytes as usize).sum();
     reader.wait(shard, id, begin_download(shard, bytes)).await?;
-    let parts = shard.remote.readable().await?.chunks(id, entry, &chunks).await?;
+    if is_small(shard, entry) {
+        let (footer, data) = send(shard, async |archive| archive.whole(id, entry).await).await?;
+        let parts = wanted.into_iter().zip([Ok(data)]);
+        return Ok(complete(shard, id, (head, entry, &footer), parts, reader));
+    }
+    let parts = send(shard, async |archive| archive.chunks(id, entry, &chunks).await).await?;
     Ok(complete(shard, id, (head, entry, footer), wanted.into_iter().zip(parts), reader))
 }
 
@@ -416,10 +450,8 @@ fn complete(
     (head, entry, footer): (&Head, &Entry, &Footer),
     parts: impl Iterator<Item = ((Download, Chunk), Result<SharedBytes, Failure>)>,
     reader: Reader,
-) -> Vec<Result<Rc<CachedChunk>, Failure>> {
-    if !shard.remote.trims_cache.replace(true) {
-        spawn(trim_cache(Rc::clone(shard)));
-    }
+) -> Vec<Result<Arc<CachedChunk>, Failure>> {
+    keep_trimming(shard);
     let complete =
         |((download, chunk), bytes): ((Download, Chunk), Result<SharedBytes, Failure>)| {
             let all = footer.aborted.iter().chain(&head.aborted);
@@ -429,15 +461,20 @@ fn complete(
     let loaded = parts.map(complete).collect();
     // Compaction may have replaced the object during the download.
     let newest = shard.replica(id).and_then(|hosted| hosted.tier.head());
-    if newest.is_some_and(|newest| !newest.names(entry.name)) {
-        shard.remote.cache.forget(id, entry);
+    if let Some(newest) = newest.filter(|newest| !newest.names(entry.name)) {
+        shard.node.remote.cache.forget_unlisted(id, &newest);
     }
     loaded
 }
 
 /// Starts to download the `window` chunks from an offset on, also of later objects, as far as
-/// memory is free. A failure is left to the reader that needs the chunk.
-async fn read_ahead(shard: Rc<Shard>, id: TopicPartition, from: Offset, window: usize) {
+/// the consumer may claim them. A failure is left to the reader that needs the chunk.
+async fn read_ahead(
+    shard: Rc<Shard>,
+    (consumer, id): (ConsumerId, TopicPartition),
+    from: Offset,
+    window: usize,
+) {
     let known = |hosted: Rc<HostedPartition>| Some((hosted.tier.head()?, hosted.log.log_start()));
     let Some((head, local_start)) = shard.replica(id).and_then(known) else { return };
     let reader = Reader::Ahead(window);
@@ -447,21 +484,7 @@ async fn read_ahead(shard: Rc<Shard>, id: TopicPartition, from: Offset, window: 
         if left == 0 && !is_wide {
             return;
         }
-        if is_small(&shard, entry) && shard.remote.cache.footer(id, entry.name).is_none() {
-            if left == 0 {
-                return;
-            }
-            left -= 1;
-            if !shard.remote.reading.has_queue(&(id, Some(entry.name))) {
-                let turn = shard.remote.reading.take((id, Some(entry.name)));
-                let (shard, head, entry) = (Rc::clone(&shard), Rc::clone(&head), *entry);
-                spawn(
-                    async move { drop(load_small(&shard, id, (&head, &entry), turn, reader).await) },
-                );
-            }
-            continue;
-        }
-        let Ok(footer) = footer(&shard, id, entry).await else { return };
+        let Ok(footer) = layout(&shard, id, entry).await else { return };
         if left == 0 {
             return;
         }
@@ -470,34 +493,45 @@ async fn read_ahead(shard: Rc<Shard>, id: TopicPartition, from: Offset, window: 
         let group = if is_wide { CHUNKS_PER_REQUEST } else { 1 };
         let end = (first + left).next_multiple_of(group).min(footer.chunks.len());
         left = left.saturating_sub(end - first);
-        let mut runs: Vec<Vec<(Download, Chunk)>> = Vec::new();
-        for chunk in footer.chunks[first..end].iter().take_while(|chunk| chunk.base < local_start) {
-            let Some(mut download) = shard.remote.cache.begin(id, chunk) else { continue };
-            if !download.try_reserve(chunk) {
-                left = 0;
-                break;
+        for start in (first / group * group..end).step_by(group) {
+            let chunks = &footer.chunks[start.max(first)..end.min(start + group)];
+            let chunks = &chunks[..chunks.partition_point(|chunk| chunk.base < local_start)];
+            if !shard.node.remote.cache.claim_ahead((consumer, id), chunks, clock::now()) {
+                return;
             }
-            match runs
-                .last_mut()
-                .filter(|run| run.len() < group && run[run.len() - 1].1.end == chunk.base)
-            {
-                Some(run) => run.push((download, *chunk)),
-                None => runs.push(vec![(download, *chunk)]),
+            let mut runs: Vec<Vec<(Download, Chunk)>> = Vec::new();
+            for chunk in chunks {
+                let download = shard.remote.downloads.begin(id, entry.name, chunk);
+                let Some(mut download) = download else { continue };
+                if !download.try_reserve() {
+                    break;
+                }
+                match runs.last_mut().filter(|run| run[run.len() - 1].1.end == chunk.base) {
+                    Some(run) => run.push((download, *chunk)),
+                    None => runs.push(vec![(download, *chunk)]),
+                }
             }
-        }
-        for run in runs {
-            let (shard, head, entry, footer) =
-                (Rc::clone(&shard), Rc::clone(&head), *entry, Rc::clone(&footer));
-            spawn(
-                async move { drop(fetch(&shard, id, (&head, &entry, &footer), run, reader).await) },
-            );
+            for run in runs {
+                let (shard, head, entry, footer) =
+                    (Rc::clone(&shard), Rc::clone(&head), *entry, Arc::clone(&footer));
+                spawn(async move {
+                    drop(fetch(&shard, id, (&head, &entry, &footer), run, reader).await);
+                });
+            }
         }
     }
 }
 
-async fn trim_cache(shard: Rc<Shard>) {
-    while shard.remote.cache.trim() {
-        timer::sleep(TRIM_INTERVAL).await;
+/// Starts the task that trims the cache until it is empty, unless this shard runs it.
+fn keep_trimming(shard: &Shard) {
+    if !shard.remote.trims_cache.replace(true) {
+        let shard = shard.rc();
+        spawn(async move {
+            timer::sleep(TRIM_INTERVAL).await;
+            while shard.node.remote.cache.trim(clock::now()) {
+                timer::sleep(TRIM_INTERVAL).await;
+            }
+            shard.remote.trims_cache.set(false);
+        });
     }
-    shard.remote.trims_cache.set(false);
 }

@@ -26,6 +26,7 @@ use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use crate::share_groups::acquisition;
 use config::logging::warning_of;
+use remote_storage::admission::ConsumerId;
 use runtime::budget::Held;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
@@ -135,6 +136,7 @@ fn end_sessions(shard: &Rc<Shard>, peer: Option<SocketAddr>) {
     acquisition::on_closed(shard, peer);
     shard.fetches.replica_sessions.end(peer);
     shard.fetches.lingers.end(peer);
+    shard.node.remote.cache.on_closed(ConsumerId::of(&Some(peer)));
 }
 
 /// The read half of a connection, which authenticates the client and starts its requests.

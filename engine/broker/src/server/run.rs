@@ -624,8 +624,8 @@ async fn remove_stale_journals(shard: &Rc<Shard>, number: usize, recovery: &Reco
 async fn start(mut config: Config, resources: &mut HostResources) -> Result<Started, String> {
     let shards = resources.shards;
     let Bound { addresses, listeners, controller } = bind_all(&config, shards).await?;
-    let remote =
-        RemoteNode::start(&config, open_files::of_transit(resources.open_files, &config)).await?;
+    let transit_connections = open_files::of_transit(resources.open_files, &config);
+    let remote = RemoteNode::start(&config, shards, transit_connections).await?;
     // The directories are opened after binding, so that a start that cannot listen leaves them
     // untouched.
     let (mut found, owner, own_cluster_id) = open_directories(&config).await?;

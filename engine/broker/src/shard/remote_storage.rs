@@ -11,7 +11,8 @@ use config::Config;
 use config::logging::{info, warning};
 use model::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use object_store::{Bucket, ErrorKind, Store, StoreConfig};
-use remote_storage::cache::{CacheMemory, ChunkCache};
+use remote_storage::cache::ChunkCache;
+use remote_storage::downloads::{Downloads, RequestLimit};
 use remote_storage::failure::Failure;
 use remote_storage::objects::Archive;
 use remote_storage::snapshot_format::TopicEntry;
@@ -47,6 +48,10 @@ const OWNER_LIFETIME: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_millis(500);
 /// The connections that a shard keeps beside those for data objects, for its other uploads.
 const SNAPSHOT_UPLOADS: usize = 4;
+/// The requests for records that a broker sends at a time for each of its shards.
+const READS_OF_SHARD: usize = 16;
+/// Any one shard may send this many of them, which suffice to fill the default cache at once.
+pub(crate) const READS_MIN: usize = 64;
 
 /// The state of tiered storage that all shards of a broker share.
 pub(crate) struct RemoteNode {
@@ -72,7 +77,8 @@ pub(crate) struct RemoteNode {
     /// Since when this broker has failed to upload a snapshot, in milliseconds since the Unix
     /// epoch, or zero. The first is for the metadata, and the second for the offsets.
     pub(crate) snapshots_fail_since_ms: [AtomicI64; 2],
-    pub(crate) cache_memory: Arc<CacheMemory>,
+    pub(crate) cache: Arc<ChunkCache>,
+    request_limit: Arc<RequestLimit>,
     pub(crate) upload_memory: Arc<UploadMemory>,
     pub(crate) copy_throttle: Throttle,
     pub(crate) fetch_throttle: Throttle,
@@ -98,7 +104,7 @@ pub(crate) struct Remote {
     opened: RefCell<Option<(Rc<Archive>, Option<Nanos>)>>,
     failed: RefCell<Option<(Failure, Nanos)>>,
     opening: Rc<Turns<()>>,
-    pub(crate) cache: Rc<ChunkCache>,
+    pub(crate) downloads: Rc<Downloads>,
     pub(crate) trims_cache: Cell<bool>,
     /// The offsets that fetches wait for, each with the time of its last request. After a failure,
     /// the value is `None` until the next attempt.
@@ -130,6 +136,7 @@ impl RemoteNode {
     /// The store has no atomic conditional writes.
     pub(crate) async fn start(
         config: &Config,
+        shards: usize,
         transit_connections: usize,
     ) -> Result<Arc<Self>, String> {
         let (mut store, mut source) = (config.remote.store.clone().map(Store::new), None);
@@ -154,7 +161,8 @@ impl RemoteNode {
             disputed: Mutex::default(),
             cut_ms: AtomicI64::new(i64::MIN),
             snapshots_fail_since_ms: Default::default(),
-            cache_memory: CacheMemory::new(config.remote.cache_bytes),
+            cache: ChunkCache::new(config.remote.cache_bytes),
+            request_limit: RequestLimit::new(READS_MIN.max(READS_OF_SHARD * shards)),
             upload_memory: UploadMemory::new(config.remote.upload_buffer_bytes),
             copy_throttle: Throttle::default(),
             fetch_throttle: Throttle::default(),
@@ -240,7 +248,7 @@ impl RemoteNode {
 impl Remote {
     pub(crate) fn new(node: Arc<RemoteNode>) -> Self {
         Self {
-            cache: ChunkCache::new(Arc::clone(&node.cache_memory)),
+            downloads: Downloads::new(Arc::clone(&node.cache), Arc::clone(&node.request_limit)),
             node,
             bucket: OnceCell::new(),
             cluster_id: OnceCell::new(),
@@ -345,6 +353,7 @@ impl Remote {
         let store = self.node.store.as_ref().ok_or(Failure::NoStore)?;
         Ok(self.bucket.get_or_init(|| {
             let bucket = Bucket::new(Arc::clone(store));
+            bucket.allow_reads(READS_MIN);
             bucket.allow_uploads(self.node.uploads_max + SNAPSHOT_UPLOADS);
             bucket
         }))

@@ -344,7 +344,10 @@ impl<'a> Work<'a> {
             return Ok(None);
         }
         pieces.clear();
-        reads::read_cached(self.owner, hosted.id, (from, below), bytes_max, pieces).map(Some)
+        let fetch = reads::share_fetch(&self.shared.group);
+        reads::request(self.owner, hosted, fetch, from)?;
+        let consumer = Some(fetch.consumer);
+        Ok(Some(reads::read_cached(self.owner, hosted, consumer, (from, below), bytes_max, pieces)))
     }
 
     fn is_aborted(

@@ -30,6 +30,7 @@ use crate::shard::shard::{Message, Shard};
 use auth::acl::Operation;
 use metadata::image::MetadataImage;
 use model::ErrorCode;
+use remote_storage::admission::ConsumerId;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
 use std::rc::Rc;
@@ -137,7 +138,7 @@ async fn serve(
 ) -> Option<Outcome> {
     let Serving { session, received_at, has_lingered, watcher, .. } = serving;
     let wait_ms = wait_ms(request, fetch);
-    let deadline = received_at + Duration::from_millis(wait_ms);
+    let mut deadline = received_at + Duration::from_millis(wait_ms);
     let (open, mut part) = (shard.requests.open(0), shard.buffers.take_part());
     let is_later = has_lingered || watcher.is_some();
     let (mut moved, mut woken_at) = (None, if is_later { clock::now() } else { received_at });
@@ -156,9 +157,19 @@ async fn serve(
                 (stale, placement) = (Stale::ALL, shard.routes.version());
             }
             let (token, wait, session) = (open.token, !is_due, watcher);
-            let (is_provisional, is_refresh) = (false, false);
-            let params = ReadParams { token, bytes_max, is_provisional, wait, is_refresh, session };
+            let (is_provisional, is_refresh, consumer) =
+                (false, false, ConsumerId::of(&request.peer));
+            let params = ReadParams {
+                token,
+                consumer,
+                bytes_max,
+                is_provisional,
+                wait,
+                is_refresh,
+                session,
+            };
             gather(shard, request, fetch, &open, params, stale, &mut part).await;
+            deadline = part.shortest_wait().map_or(deadline, |it| deadline.min(clock::now() + it));
         }
         if is_due || part.is_urgent() || part.read_bytes() as i64 >= i64::from(fetch.min_bytes) {
             break;
@@ -416,7 +427,9 @@ pub(crate) fn read_owned(
     shard.buffers.recycle_parts(part.others.drain(..));
     part.from = shard.id();
     shard.fetches.parked.unpark(token);
-    let params = ReadParams { token, bytes_max, is_provisional, wait, is_refresh: false, session };
+    let (is_refresh, consumer) = (false, ConsumerId::of(&request.peer));
+    let params =
+        ReadParams { token, consumer, bytes_max, is_provisional, wait, is_refresh, session };
     let (all_cached, is_deferred, min_bytes) = {
         let _stopwatch = Stopwatch::start(request.quotas.as_deref());
         let fetch = FetchRequest::read(request.body(), request.version)
@@ -456,8 +469,17 @@ pub(crate) async fn refresh_parked_fetches(shard: Rc<Shard>) {
                 .expect("it was read before it was parked");
             let bytes_max = parked.bytes_max;
             let is_provisional = bytes_max < usize::try_from(fetch.max_bytes).unwrap_or(0);
-            let (wait, is_refresh, session) = (false, true, None);
-            let params = ReadParams { token, bytes_max, is_provisional, wait, is_refresh, session };
+            // A refresh downloads nothing.
+            let (wait, is_refresh, session, consumer) = (false, true, None, ConsumerId::default());
+            let params = ReadParams {
+                token,
+                consumer,
+                bytes_max,
+                is_provisional,
+                wait,
+                is_refresh,
+                session,
+            };
             read_cached(&shard, &parked.image, &fetch, params, &mut part)
         });
         let to = usize::from(token.shard);

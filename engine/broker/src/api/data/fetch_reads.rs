@@ -18,6 +18,7 @@ use crate::shard::shard::Shard;
 use config::logging::event;
 use model::ErrorCode::NotLeaderOrFollower;
 use model::{BrokerId, ErrorCode, Offset, TopicPartition};
+use remote_storage::admission::{ConsumerId, Fetch};
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use std::hint::black_box;
@@ -46,6 +47,8 @@ const PREFETCHED: usize = 32;
 #[derive(Clone, Copy)]
 pub(super) struct ReadParams {
     pub(super) token: Token,
+    /// The reader for which records are downloaded from the bucket.
+    pub(super) consumer: ConsumerId,
     pub(super) bytes_max: usize,
     /// Whether `bytes_max` is only this shard's initial portion of the response size. A shard that
     /// may need more reports that instead of reading. See
@@ -212,7 +215,7 @@ fn start_read<'a>(
         return Started::Finished;
     }
     if is_client(fetch) && hosted.is_remote(offset) {
-        offset = reads::skip_empty_chunks(shard, &hosted, offset, below);
+        offset = reads::skip_empty_chunks(shard, &hosted, params.consumer, (offset, below));
     }
     let limit = |max: usize, used: usize| {
         let (left, wanted) = (max.saturating_sub(used), requested.partition_max_bytes.max(0));
@@ -240,7 +243,7 @@ fn start_read<'a>(
         if params.is_provisional || params.is_refresh {
             return Started::Deferred;
         }
-        read.finish_remote(shard, part, fetch, params);
+        read.finish_remote(shard, part, (fetch, requested), params);
         return Started::Finished;
     }
     if bytes_max.is_none() {
@@ -379,18 +382,30 @@ impl PartitionRead {
         mut self,
         shard: &Shard,
         part: &mut ShardPart,
-        fetch: &FetchRequest<'_>,
+        (fetch, requested): (&FetchRequest<'_>, &FetchPartition<'_>),
         params: ReadParams,
     ) {
         let (first_piece, mut aborted) = (part.pieces.len(), Vec::new());
-        if let Some(bytes_max) = self.bounds.memory_bytes_max {
-            let offsets = (self.offset, self.bounds.below);
-            if !(params.wait && reads::awaits_more(shard, &self.hosted, offsets, bytes_max)) {
-                let id = self.hosted.id;
-                match reads::read_cached(shard, id, offsets, bytes_max, &mut part.pieces) {
-                    Ok(found) => aborted = found,
-                    Err(error) => self.result = FetchResult::refused(error),
-                }
+        let consumer = params.consumer;
+        // A partition is requested even if the response is full, because the next one will take it.
+        if self.result.may_have_records() {
+            let [bytes_max, partition_bytes_max] =
+                [fetch.max_bytes, requested.partition_max_bytes].map(|it| it.max(0) as usize);
+            let wanted =
+                Fetch { consumer, number: params.token.number(), bytes_max, partition_bytes_max };
+            match reads::request(shard, &self.hosted, wanted, self.offset) {
+                Ok(wait_max) => part.wait_max = wait_max.or(part.wait_max),
+                Err(error) => self.result = FetchResult::refused(error),
+            }
+        }
+        if let Some(bytes_max) = self.bounds.memory_bytes_max
+            && self.result.may_have_records()
+        {
+            let (hosted, offsets) = (&self.hosted, (self.offset, self.bounds.below));
+            if !(params.wait && reads::awaits_more(shard, hosted, consumer, offsets, bytes_max)) {
+                let out = &mut part.pieces;
+                aborted =
+                    reads::read_cached(shard, hosted, Some(consumer), offsets, bytes_max, out);
             }
             if is_client(fetch) {
                 let producers = self.hosted.producers.borrow();

@@ -9,7 +9,7 @@ use sim::history::{Operation, Outcome as Ended, Step};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use wire::ApiKey;
-use wire::fetch;
+use wire::fetch::{self, FetchLimits};
 use wire::header::read_response_header;
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
@@ -97,9 +97,15 @@ async fn fetch_next(
     let is_new = |(partition, at): &(&i32, &i64)| session.sent_offsets.get(partition) != Some(at);
     let changed: Vec<(i32, i64)> =
         positions.iter().filter(is_new).map(|(partition, at)| (*partition, *at)).collect();
-    let wait_ms = shared.below(60) as i32;
+    let limits = FetchLimits {
+        max_wait_ms: shared.below(60) as i32,
+        min_bytes: 1,
+        max_bytes: 1 << 20,
+        partition_max_bytes: 1 << 20,
+        read_committed: true,
+    };
     let (id, epoch) = (session.id, session.epoch);
-    let body = |out: &mut Vec<u8>| put_request(out, wait_ms, (id, epoch), topic, &changed);
+    let body = |out: &mut Vec<u8>| put_request(out, limits, (id, epoch), topic, &changed);
     if !peer.send(ApiKey::Fetch, FETCH_VERSION, body).await {
         return None;
     }
@@ -129,7 +135,7 @@ async fn fetch_next(
 }
 
 /// Reads the session ID, which follows the throttle time and the error code.
-fn session_of(mut body: Reader<'_>) -> i32 {
+pub(crate) fn session_of(mut body: Reader<'_>) -> i32 {
     let number = (|| {
         body.i32()?;
         body.i16()?;
@@ -138,19 +144,19 @@ fn session_of(mut body: Reader<'_>) -> i32 {
     number.expect("well formed")
 }
 
-fn put_request(
+/// Writes a consumer's Fetch request with this session ID and epoch.
+pub(crate) fn put_request(
     out: &mut Vec<u8>,
-    wait_ms: i32,
+    limits: FetchLimits,
     (id, epoch): (i32, i32),
     topic: &str,
     changed: &[(i32, i64)],
 ) {
     out.extend_from_slice(&(-1i32).to_be_bytes());
-    for number in [wait_ms, 1, 1 << 20] {
+    for number in [limits.max_wait_ms, limits.min_bytes, limits.max_bytes] {
         out.extend_from_slice(&number.to_be_bytes());
     }
-    // The isolation level is `read_committed`.
-    out.push(1);
+    out.push(limits.read_committed.into());
     out.extend_from_slice(&id.to_be_bytes());
     out.extend_from_slice(&epoch.to_be_bytes());
     put_count(out, Some(usize::from(!changed.is_empty())), true);
@@ -163,7 +169,7 @@ fn put_request(
             out.extend_from_slice(&at.to_be_bytes());
             out.extend_from_slice(&(-1i32).to_be_bytes());
             out.extend_from_slice(&(-1i64).to_be_bytes());
-            out.extend_from_slice(&(1i32 << 20).to_be_bytes());
+            out.extend_from_slice(&limits.partition_max_bytes.to_be_bytes());
             put_no_tags(out, true);
         }
         put_no_tags(out, true);

@@ -37,3 +37,5 @@ mod tools;
 pub(crate) mod transit;
 #[cfg(test)]
 mod transit_scenes;
+#[cfg(test)]
+mod wide_reads;

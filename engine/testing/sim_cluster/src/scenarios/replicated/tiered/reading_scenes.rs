@@ -145,12 +145,16 @@ fn large_fetch_from_the_bucket_gets_its_size_on_every_shard() {
     run_seeds("large_fetches", 2, read_with_large_fetches, |(), ()| ());
 }
 
-/// A consumer requests cold batches that exceed the download cache, and disconnects. Another consumer
-/// then reads a cold batch of another partition.
+/// Consumers request cold batches that exceed the download cache, and disconnect. Another consumer
+/// then reads a cold batch of another partition. With an odd seed, a download takes a second of the
+/// broker's limit on downloads.
 fn read_after_abandoned_downloads(seed: u64) {
     const ABANDONED: i32 = 20;
-    let cache = [("weir.remote.cache.bytes", "1048576")];
-    let mut stage = Stage::new(seed / 8 * 8, 1, FakeStore::new(), &cache).with_topic(ABANDONED + 1);
+    let mut settings = vec![("weir.remote.cache.bytes", "1048576")];
+    if seed % 2 == 1 {
+        settings.push(("remote.log.manager.fetch.max.bytes.per.second", "200000"));
+    }
+    let mut stage = Stage::new(seed / 8 * 8, 1, FakeStore::new(), &settings).with_topic(ABANDONED + 1);
     for (segment_bytes, value_bytes, batches) in [("210000", 200_000, 1), ("1024", 300, 5)] {
         stage.set("segment.bytes", segment_bytes);
         stage.run.run_client(async move |mut leaders| {
@@ -161,11 +165,13 @@ fn read_after_abandoned_downloads(seed: u64) {
     }
     stage.pass(1_000);
     assert!(stage.local_start(1) > 0, "the large batch is still local");
-    let (mut leaving, mut reader) = (stage.run.peer_of(1), stage.run.peer_of(1));
+    let leaving: Vec<_> = (0..ABANDONED).map(|_| stage.run.peer_of(1)).collect();
+    let mut reader = stage.run.peer_of(1);
     let waited = stage.run.run_client(async move |_| {
         let wanted: Vec<_> = (1..=ABANDONED).map(|partition| (partition, 0)).collect();
-        leaving.fetch_within(TOPIC, &wanted, false, 1000, 100).await.unwrap();
-        drop(leaving);
+        for (next, mut leaving) in leaving.into_iter().enumerate() {
+            leaving.fetch_within(TOPIC, &wanted[next..], false, 1000, 0).await.unwrap();
+        }
         timer::sleep(Duration::from_millis(100)).await;
         let began = clock::now();
         loop {
@@ -183,7 +189,7 @@ fn read_after_abandoned_downloads(seed: u64) {
 
 #[test]
 fn abandoned_downloads_end_and_do_not_delay_another_reader() {
-    run_seeds("abandoned_downloads", 1, read_after_abandoned_downloads, |(), ()| ());
+    run_seeds("abandoned_downloads", 2, read_after_abandoned_downloads, |(), ()| ());
 }
 
 #[test]
