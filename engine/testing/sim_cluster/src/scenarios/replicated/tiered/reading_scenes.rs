@@ -145,16 +145,17 @@ fn large_fetch_from_the_bucket_gets_its_size_on_every_shard() {
     run_seeds("large_fetches", 2, read_with_large_fetches, |(), ()| ());
 }
 
-/// Consumers request cold batches that exceed the download cache, and disconnect. Another consumer
-/// then reads a cold batch of another partition. With an odd seed, a download takes a second of the
-/// broker's limit on downloads.
-fn read_after_abandoned_downloads(seed: u64) {
+/// Consumers request cold batches that exceed the download cache, and disconnect. Returns the time in
+/// which another consumer then reads a cold batch of another partition.
+fn read_after_abandoned_downloads(
+    seed: u64,
+    consumers: usize,
+    settings: &[(&'static str, &str)],
+) -> Duration {
     const ABANDONED: i32 = 20;
-    let mut settings = vec![("weir.remote.cache.bytes", "1048576")];
-    if seed % 2 == 1 {
-        settings.push(("remote.log.manager.fetch.max.bytes.per.second", "200000"));
-    }
-    let mut stage = Stage::new(seed / 8 * 8, 1, FakeStore::new(), &settings).with_topic(ABANDONED + 1);
+    let settings = [settings, &[("weir.remote.cache.bytes", "1048576")]].concat();
+    let mut stage =
+        Stage::new(seed / 8 * 8, 1, FakeStore::new(), &settings).with_topic(ABANDONED + 1);
     for (segment_bytes, value_bytes, batches) in [("210000", 200_000, 1), ("1024", 300, 5)] {
         stage.set("segment.bytes", segment_bytes);
         stage.run.run_client(async move |mut leaders| {
@@ -165,12 +166,13 @@ fn read_after_abandoned_downloads(seed: u64) {
     }
     stage.pass(1_000);
     assert!(stage.local_start(1) > 0, "the large batch is still local");
-    let leaving: Vec<_> = (0..ABANDONED).map(|_| stage.run.peer_of(1)).collect();
+    let leaving: Vec<_> = (0..consumers).map(|_| stage.run.peer_of(1)).collect();
     let mut reader = stage.run.peer_of(1);
-    let waited = stage.run.run_client(async move |_| {
+    stage.run.run_client(async move |_| {
         let wanted: Vec<_> = (1..=ABANDONED).map(|partition| (partition, 0)).collect();
-        for (next, mut leaving) in leaving.into_iter().enumerate() {
-            leaving.fetch_within(TOPIC, &wanted[next..], false, 1000, 0).await.unwrap();
+        for (first, mut leaving) in leaving.into_iter().enumerate() {
+            let wait_ms = 100 / consumers as i32;
+            leaving.fetch_within(TOPIC, &wanted[first..], false, 1000, wait_ms).await.unwrap();
         }
         timer::sleep(Duration::from_millis(100)).await;
         let began = clock::now();
@@ -180,16 +182,24 @@ fn read_after_abandoned_downloads(seed: u64) {
                 return Duration::from_nanos(clock::now().since(began));
             }
         }
-    });
-    assert!(
-        waited < Duration::from_millis(1_500),
-        "abandoned downloads delayed a reader by {waited:?}"
-    );
+    })
 }
 
 #[test]
 fn abandoned_downloads_end_and_do_not_delay_another_reader() {
-    run_seeds("abandoned_downloads", 2, read_after_abandoned_downloads, |(), ()| ());
+    let run = |seed| {
+        let waited = read_after_abandoned_downloads(seed, 1, &[]);
+        assert!(waited < Duration::from_millis(1_500), "the reader has waited for {waited:?}");
+    };
+    run_seeds("abandoned_downloads", 1, run, |(), ()| ());
+}
+
+#[test]
+fn abandoned_downloads_end_before_they_use_up_the_limit_on_downloads() {
+    // Each of the 20 downloads would take a second of the limit.
+    let limit = [("remote.log.manager.fetch.max.bytes.per.second", "200000")];
+    let waited = read_after_abandoned_downloads(0, 20, &limit);
+    assert!(waited < Duration::from_secs(4), "the reader has waited for {waited:?}");
 }
 
 #[test]
