@@ -80,12 +80,23 @@ pub(crate) enum Wanted {
     Missing(usize),
 }
 
+/// How far a read has taken its consumer in a chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// The consumer needs more of the chunk.
+    Started,
+    /// The read has reached the end, but exceeds a size limit, so the response may omit it.
+    Offered,
+    /// The consumer needs no more of the chunk.
+    Finished,
+}
+
 /// A read of a cached chunk.
 #[derive(Clone, Copy)]
 pub(crate) struct Read {
     pub(crate) bytes: usize,
-    /// The end of the chunk, if the consumer needs no more of it.
-    pub(crate) finished: Option<Offset>,
+    pub(crate) chunk_end: Offset,
+    pub(crate) progress: Progress,
     /// The duration of the download, if the consumer has had to wait for it.
     pub(crate) awaited: Option<Duration>,
 }
@@ -262,6 +273,14 @@ impl Consumer {
         bytes
     }
 
+    /// Ends the claims of a partition that the consumer has read up to `end`.
+    fn finish(&mut self, claims: &mut Claims, id: TopicPartition, end: Offset, now: Nanos) {
+        let bytes = self.release(claims, id, |claim| claim.end <= end);
+        if bytes > 0 {
+            (self.consumed_bytes, self.advanced_at) = (self.consumed_bytes + bytes, now);
+        }
+    }
+
     fn release_all(&mut self, claims: &mut Claims) {
         for (id, partition) in std::mem::take(&mut self.partitions) {
             partition.claims.into_iter().for_each(|extent| claims.remove(id, extent));
@@ -279,7 +298,7 @@ impl Consumer {
             self.halved_at = now;
         }
         let is_stalled = now >= *self.unserved_since.get_or_insert(now) + STALL_MAX;
-        let mut dropped = Vec::new();
+        let (mut left, mut dropped) = (Vec::new(), Vec::new());
         for (id, partition) in &mut self.partitions {
             let was_active = partition.is_active();
             partition.omissions = partition.omissions.saturating_add(1);
@@ -290,12 +309,15 @@ impl Consumer {
                 self.active_bytes -= partition.bytes();
                 self.active_count -= 1;
                 self.postponed.remove(&(partition.turn, *id));
+                left.push((*id, partition.finished));
             }
             let has_to_yield = is_stalled && !partition.claims.is_empty();
             if has_to_yield || now >= partition.requested_at + OMITTED_MAX {
                 dropped.push(*id);
             }
         }
+        // The consumer would have requested the offered records again, had it not received them.
+        left.into_iter().for_each(|(id, end)| self.finish(claims, id, end, now));
         for id in dropped {
             self.release(claims, id, |_| true);
             self.partitions.remove(&id);
@@ -368,7 +390,7 @@ impl Admission {
             consumer.begin_fetch(claims, now);
         }
         let place = (consumer.activate(id, now), id);
-        consumer.release(claims, id, |claim| claim.end <= offset);
+        consumer.finish(claims, id, offset, now);
         let own = &consumer.partitions[&id].claims;
         match (own.iter().copied().find(|claim| claim.covers(offset)), wanted) {
             (Some(claim), Wanted::Present(extent)) if claim != extent => {
@@ -414,13 +436,13 @@ impl Admission {
             consumer.awaited_bytes += read.bytes;
             consumer.half_life = 2 * duration;
         }
-        if let Some(end) = read.finished {
-            let bytes = consumer.release(&mut self.claims, id, |claim| claim.end <= end);
-            if bytes > 0 {
-                consumer.partitions.entry(id).and_modify(|partition| partition.finished = end);
-                consumer.consumed_bytes += bytes;
-                consumer.advanced_at = now;
-            }
+        let Some(partition) = consumer.partitions.get_mut(&id) else { return };
+        let is_own = partition.claims.iter().any(|claim| claim.end <= read.chunk_end);
+        if is_own && read.progress != Progress::Started {
+            partition.finished = read.chunk_end;
+        }
+        if read.progress == Progress::Finished {
+            consumer.finish(&mut self.claims, id, read.chunk_end, now);
         }
     }
 

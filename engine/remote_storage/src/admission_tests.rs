@@ -1,6 +1,6 @@
 //! Generated consumers against the real cache, at the sizes of production. The chunks have no bytes.
 
-use crate::admission::{ConsumerId, Fetch};
+use crate::admission::{ConsumerId, Fetch, Progress};
 use crate::cache::{Availability, CachedChunk, Charge, ChunkCache, Key};
 use crate::{Chunk, ObjectName};
 use model::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
@@ -112,7 +112,9 @@ impl Consumer {
                     let limit = self.fetch.partition_bytes_max.min(self.fetch.bytes_max - total);
                     let bytes = limit.min(chunk.end.since(*offset) as usize);
                     (*offset, total) = (offset.plus(bytes as i64), total + bytes);
-                    let read = (bytes, *offset == chunk.end);
+                    let is_finished = *offset == chunk.end;
+                    let read =
+                        (bytes, if is_finished { Progress::Finished } else { Progress::Started });
                     broker.cache.on_read((self.fetch.consumer, *id), &chunk, read, now);
                     served.push(*id);
                 }

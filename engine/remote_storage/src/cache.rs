@@ -6,7 +6,7 @@
 // reads from the bucket and closing connections take the lock, and never across an await.
 #![allow(clippy::disallowed_types)]
 
-use crate::admission::{Admission, ConsumerId, Extent, Fetch, Read, Wanted, charge_for};
+use crate::admission::{Admission, ConsumerId, Extent, Fetch, Progress, Read, Wanted, charge_for};
 use crate::footer_cache::FooterCache;
 use crate::{Chunk, Entry, Footer, Head, ObjectName};
 use model::{Offset, TopicPartition};
@@ -186,20 +186,20 @@ impl ChunkCache {
         }
     }
 
-    /// Records that a consumer has read `bytes` of a chunk, and whether it needs no more of it.
+    /// Records that a consumer has read `bytes` of a chunk, and how far that has taken it.
     /// Returns true if the chunk was unread.
     pub fn on_read(
         &self,
         (consumer, id): (ConsumerId, TopicPartition),
         chunk: &CachedChunk,
-        (bytes, is_finished): (usize, bool),
+        (bytes, progress): (usize, Progress),
         now: Nanos,
     ) -> bool {
         let (mut state, (began, ended)) = (self.state(), chunk.downloaded);
         let duration = Duration::from_nanos(ended.since(began));
         // A chunk that has lain in the cache for longer than its download took was early enough.
         let awaited = (now <= ended + duration).then_some(duration);
-        let read = Read { bytes, finished: is_finished.then_some(chunk.end), awaited };
+        let read = Read { bytes, chunk_end: chunk.end, progress, awaited };
         state.admission.on_read(consumer, id, read, now);
         state.touch((id, chunk.end), now).is_some_and(|slot| std::mem::take(&mut slot.is_unread))
     }

@@ -13,7 +13,7 @@ use crate::shard::shard::Shard;
 use config::logging::event;
 use model::{ErrorCode, Offset, ProducerId, TopicPartition};
 use partition::Aborted;
-use remote_storage::admission::{ConsumerId, Fetch};
+use remote_storage::admission::{ConsumerId, Fetch, Progress};
 use remote_storage::builder::chunk_bytes_max;
 use remote_storage::cache::{Availability, CachedChunk};
 use remote_storage::downloads::Download;
@@ -69,7 +69,7 @@ pub(crate) fn skip_empty_chunks(
         && end < below
         && Chunk::batches(&chunk.bytes).all(|it| it.last_offset() < next || it.record_count() == 0)
     {
-        on_read(shard, (consumer, hosted.id), &chunk, (chunk.bytes.len(), true));
+        on_read(shard, (consumer, hosted.id), &chunk, (chunk.bytes.len(), Progress::Finished));
         if ranges.len() == EMPTY_RANGES_MAX {
             ranges.clear();
         }
@@ -79,13 +79,13 @@ pub(crate) fn skip_empty_chunks(
     next
 }
 
-/// Records a read of a cached chunk, with its size and whether it finishes the chunk. Reads ahead
+/// Records a read of a cached chunk, with its size and its progress. Reads ahead
 /// if the consumer is the chunk's first reader.
 fn on_read(
     shard: &Shard,
     (consumer, id): (ConsumerId, TopicPartition),
     chunk: &CachedChunk,
-    read: (usize, bool),
+    read: (usize, Progress),
 ) {
     let cache = &shard.node.remote.cache;
     if cache.on_read((consumer, id), chunk, read, clock::now()) {
@@ -189,8 +189,12 @@ pub(crate) fn read_cached(
             break;
         }
         if let Some(consumer) = consumer {
-            let is_finished = next >= chunk.end || !hosted.is_remote(next);
-            on_read(shard, (consumer, hosted.id), &chunk, (range.len(), is_finished));
+            let progress = match next < chunk.end && hosted.is_remote(next) {
+                true => Progress::Started,
+                false if total > bytes_max => Progress::Offered,
+                false => Progress::Finished,
+            };
+            on_read(shard, (consumer, hosted.id), &chunk, (range.len(), progress));
         }
         // A small part must not keep the whole chunk in memory after its eviction.
         out.push(match range.len() < chunk.bytes.len() / 2 {

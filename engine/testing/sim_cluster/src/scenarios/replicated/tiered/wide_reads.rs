@@ -288,7 +288,7 @@ fn timestamp_lookups_overlap_and_leave_the_chunks_of_consumers_in_the_cache() {
                     count + i32::from(response.topics[0].partitions[0].offset == 0)
                 });
             };
-            runtime::all(peers.iter_mut().zip(first..).map(|one| look_up(one)).collect()).await;
+            runtime::all(peers.iter_mut().zip(first..).map(look_up).collect()).await;
             // A lookup reads a footer, and then a chunk.
             let took = Duration::from_nanos(clock::now().since(began));
             assert!(found.get() == LOOKUPS && took < 3 * LATENCY, "{found:?} in {took:?}");
