@@ -4,7 +4,6 @@
 //! Connections therefore never use the logs' share.
 
 use crate::network::slots::{Slot, Slots};
-use crate::shard::remote_storage::READS_MIN;
 use config::Config;
 use model::io_sizes::TRANSIT_RANGE_BYTES_MAX;
 use std::sync::Arc;
@@ -17,6 +16,9 @@ const RESERVED: usize = 64;
 const RESERVED_OF_SHARD: usize = 16;
 /// The descriptors reserved for each shard's connections to the object store.
 const STORE_CONNECTIONS_OF_SHARD: u64 = 32;
+/// The reads of the object store that any one shard may send at a time. They suffice to fill the
+/// default download cache.
+pub(crate) const STORE_READS: usize = 64;
 /// The minimum number of file descriptors for the connections, and for each log directory.
 pub(crate) const SHARE_MIN: usize = 16;
 /// The maximum share for a controller's connections. Each broker opens about three, and one more
@@ -44,7 +46,7 @@ pub(crate) fn of_controller(limit: u64) -> usize {
 
 /// The connections to the object store, which take at most a quarter of `limit`.
 pub(crate) fn of_store(limit: u64, shards: usize, config: &Config) -> u64 {
-    let of_broker = READS_MIN + config.remote.uploads_max + 2 * of_transit(limit, config);
+    let of_broker = STORE_READS + config.remote.uploads_max + 2 * of_transit(limit, config);
     (STORE_CONNECTIONS_OF_SHARD * shards as u64 + of_broker as u64).min(limit / 4)
 }
 

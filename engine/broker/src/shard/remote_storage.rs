@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_types)]
 
 use crate::fetch::throttle::Throttle;
+use crate::network::open_files::STORE_READS;
 use crate::shard::store_identity::{self, StoreIdentity};
 use crate::shard::tiering_pause::TieringPause;
 use crate::shard::transit::{Transit, TransitNode};
@@ -50,8 +51,6 @@ const RETRY: Duration = Duration::from_millis(500);
 const SNAPSHOT_UPLOADS: usize = 4;
 /// The requests for records that a broker sends at a time for each of its shards.
 const READS_OF_SHARD: usize = 16;
-/// Any one shard may send this many of them, which suffice to fill the default cache at once.
-pub(crate) const READS_MIN: usize = 64;
 
 /// The state of tiered storage that all shards of a broker share.
 pub(crate) struct RemoteNode {
@@ -162,7 +161,7 @@ impl RemoteNode {
             cut_ms: AtomicI64::new(i64::MIN),
             snapshots_fail_since_ms: Default::default(),
             cache: ChunkCache::new(config.remote.cache_bytes),
-            request_limit: RequestLimit::new(READS_MIN.max(READS_OF_SHARD * shards)),
+            request_limit: RequestLimit::new(STORE_READS.max(READS_OF_SHARD * shards)),
             upload_memory: UploadMemory::new(config.remote.upload_buffer_bytes),
             copy_throttle: Throttle::default(),
             fetch_throttle: Throttle::default(),
@@ -353,7 +352,7 @@ impl Remote {
         let store = self.node.store.as_ref().ok_or(Failure::NoStore)?;
         Ok(self.bucket.get_or_init(|| {
             let bucket = Bucket::new(Arc::clone(store));
-            bucket.allow_reads(READS_MIN);
+            bucket.allow_reads(STORE_READS);
             bucket.allow_uploads(self.node.uploads_max + SNAPSHOT_UPLOADS);
             bucket
         }))

@@ -127,6 +127,20 @@ struct Serving {
     watcher: Option<i32>,
 }
 
+impl Serving {
+    fn read_params(
+        self,
+        request: &Request,
+        token: Token,
+        bytes_max: usize,
+        wait: bool,
+    ) -> ReadParams {
+        let (consumer, session) = (ConsumerId::of(&request.peer), self.watcher);
+        let (is_provisional, is_refresh) = (false, false);
+        ReadParams { token, consumer, bytes_max, is_provisional, wait, is_refresh, session }
+    }
+}
+
 /// Serves a Fetch request that lists its partitions explicitly. Returns `None` if its fetch session
 /// has updates for partitions that the request omits, or if the upload that it has waited for is
 /// due, so that the caller must rebuild the request from the session.
@@ -156,18 +170,7 @@ async fn serve(
             if placement != shard.routes.version() {
                 (stale, placement) = (Stale::ALL, shard.routes.version());
             }
-            let (token, wait, session) = (open.token, !is_due, watcher);
-            let (is_provisional, is_refresh, consumer) =
-                (false, false, ConsumerId::of(&request.peer));
-            let params = ReadParams {
-                token,
-                consumer,
-                bytes_max,
-                is_provisional,
-                wait,
-                is_refresh,
-                session,
-            };
+            let params = serving.read_params(request, open.token, bytes_max, !is_due);
             gather(shard, request, fetch, &open, params, stale, &mut part).await;
             deadline = part.shortest_wait().map_or(deadline, |it| deadline.min(clock::now() + it));
         }
