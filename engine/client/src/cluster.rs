@@ -3,12 +3,13 @@
 
 use crate::connection::Connection;
 use crate::error::{ClientError, ErrorKind};
+use crate::lists::{NAMES_PER_REQUEST, first_list};
 use crate::settings::Settings;
 use model::ErrorCode;
 use runtime::notify::Notify;
 use runtime::{clock, timer};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use wire::messages::{
     FindCoordinatorRequest, FindCoordinatorResponse, ListOffsetsPartition, ListOffsetsRequest,
@@ -55,6 +56,10 @@ const NEXT_BOOTSTRAP_AFTER: Duration = Duration::from_millis(500);
 /// Without a timeout in the settings, `request_all` waits this long after the latest response.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(3);
 const UNRESPONSIVE_FOR: Duration = Duration::from_secs(15);
+const COORDINATOR_ATTEMPTS: u32 = 50;
+const COORDINATOR_BACKOFF: Duration = Duration::from_millis(100);
+/// The first version of FindCoordinator that takes several keys (KIP-699).
+const FIND_COORDINATOR_BATCHED: i16 = 4;
 
 /// Adds a hint to the error of a request that needs the controller. The protocol has no error code
 /// for a broker that cannot reach one.
@@ -225,20 +230,6 @@ impl Cluster {
         self.request_at(&address, request).await
     }
 
-    /// Fetches a group's committed offsets from its coordinator.
-    ///
-    /// # Errors
-    /// As the function `committed_offsets`, or the group has no coordinator.
-    pub async fn committed_offsets(
-        &mut self,
-        group: &str,
-    ) -> Result<Result<Vec<OffsetFetchTopicResponse>, ErrorCode>, ClientError> {
-        let address = self.coordinator_of(group).await?;
-        let fetch =
-            async |connection: &mut Connection| committed_offsets(connection, group, None).await;
-        self.on_connection(&address, fetch).await
-    }
-
     /// Sends a request to the broker at `address` and returns the response.
     ///
     /// # Errors
@@ -354,7 +345,19 @@ impl Cluster {
     /// No broker responds.
     pub async fn supports(&mut self, key: wire::ApiKey) -> Result<bool, ClientError> {
         let address = self.any_address().await?;
-        Ok(self.connection(&address).await?.version(key, i16::MAX).is_ok())
+        Ok(self.version_at(&address, key).await?.is_some())
+    }
+
+    /// The highest version of an API that the broker at `address` supports, if the client can use it.
+    ///
+    /// # Errors
+    /// The broker does not respond.
+    pub async fn version_at(
+        &mut self,
+        address: &str,
+        key: wire::ApiKey,
+    ) -> Result<Option<i16>, ClientError> {
+        Ok(self.connection(address).await?.version(key, i16::MAX).ok())
     }
 
     /// Fetches the metadata of these topics, or of all if `None`, and updates the known brokers.
@@ -403,41 +406,75 @@ impl Cluster {
         self.find(CoordinatorType::Transaction, id).await
     }
 
+    /// The coordinators of groups or of transactional IDs, each of which is looked up once. Retriable
+    /// errors are retried for about 5 s.
+    ///
+    /// # Errors
+    /// No broker responds.
+    pub async fn coordinators_of(
+        &mut self,
+        what: CoordinatorType,
+        keys: &[String],
+    ) -> Result<Coordinators, ClientError> {
+        let mut pending = Vec::from_iter(BTreeSet::from_iter(keys).into_iter().cloned());
+        let mut found = Coordinators::default();
+        for attempt in 1..=COORDINATOR_ATTEMPTS {
+            let keys = std::mem::take(&mut pending);
+            let results = self.look_up(what, &keys).await?;
+            for (key, result) in keys.into_iter().zip(results) {
+                let why = match result {
+                    Ok(address) => {
+                        found.by_address.entry(address).or_default().push(key);
+                        continue;
+                    }
+                    Err(error) if !error.is_retriable() => {
+                        ClientError::from(error).context(format_args!("{} {key}", what.name()))
+                    }
+                    Err(_) if attempt < COORDINATOR_ATTEMPTS => {
+                        pending.push(key);
+                        continue;
+                    }
+                    Err(error) => ErrorKind::Unavailable.with(format!(
+                        "{} {key} has no coordinator: {}",
+                        what.name(),
+                        error.name()
+                    )),
+                };
+                found.failures.insert(key, why);
+            }
+            if pending.is_empty() {
+                break;
+            }
+            timer::sleep(COORDINATOR_BACKOFF).await;
+        }
+        Ok(found)
+    }
+
     /// One attempt to find a group's coordinator.
     pub(crate) async fn look_up_coordinator(
         &mut self,
         group: &str,
     ) -> Result<Result<String, ErrorCode>, ClientError> {
-        self.look_up(CoordinatorType::Group, group).await
+        Ok(self.look_up(CoordinatorType::Group, &[group.to_owned()]).await?.remove(0))
     }
 
     async fn look_up(
         &mut self,
         what: CoordinatorType,
-        key: &str,
-    ) -> Result<Result<String, ErrorCode>, ClientError> {
+        keys: &[String],
+    ) -> Result<Vec<Result<String, ErrorCode>>, ClientError> {
         let address = self.any_address().await?;
         let call =
-            async |connection: &mut Connection| find_coordinator_of(connection, what, key).await;
+            async |connection: &mut Connection| find_coordinators(connection, what, keys).await;
         self.on_connection(&address, call).await
     }
 
     async fn find(&mut self, what: CoordinatorType, key: &str) -> Result<String, ClientError> {
-        let mut last = String::new();
-        for _ in 0..50 {
-            match self.look_up(what, key).await? {
-                Ok(address) => return Ok(address),
-                Err(error) if error.is_retriable() => last = error.name().to_owned(),
-                Err(error) => {
-                    return Err(
-                        ClientError::from(error).context(format_args!("{} {key}", what.name()))
-                    );
-                }
-            }
-            timer::sleep(Duration::from_millis(100)).await;
+        let mut found = self.coordinators_of(what, &[key.to_owned()]).await?;
+        match found.failures.pop_first() {
+            Some((_, why)) => Err(why),
+            None => Ok(found.by_address.pop_first().expect("the key has not failed").0),
         }
-        Err(ErrorKind::Unavailable
-            .with(format!("{} {key} has no coordinator: {last}", what.name())))
     }
 }
 
@@ -476,9 +513,20 @@ pub async fn committed_offsets(
 
 /// The key type of a FindCoordinator request, with its protocol number.
 #[derive(Clone, Copy)]
-enum CoordinatorType {
+pub enum CoordinatorType {
+    /// The key is a group ID.
     Group = 0,
+    /// The key is a transactional ID.
     Transaction = 1,
+}
+
+/// The result of a lookup of coordinators. Each key is in one of the two maps.
+#[derive(Default)]
+pub struct Coordinators {
+    /// The keys of each coordinator, by its HOST:PORT.
+    pub by_address: BTreeMap<String, Vec<String>>,
+    /// Why each of the other keys has no coordinator.
+    pub failures: BTreeMap<String, ClientError>,
 }
 
 impl CoordinatorType {
@@ -498,28 +546,44 @@ pub async fn find_coordinator(
     connection: &mut Connection,
     group: &str,
 ) -> Result<Result<String, ErrorCode>, ClientError> {
-    find_coordinator_of(connection, CoordinatorType::Group, group).await
+    Ok(find_coordinators(connection, CoordinatorType::Group, &[group.to_owned()]).await?.remove(0))
 }
 
-async fn find_coordinator_of(
+/// Returns one result for each key, in their order. The keys are distinct.
+async fn find_coordinators(
     connection: &mut Connection,
     what: CoordinatorType,
-    key: &str,
-) -> Result<Result<String, ErrorCode>, ClientError> {
-    let request = FindCoordinatorRequest {
-        key: key.to_owned(),
-        key_type: what as i8,
-        coordinator_keys: vec![key.to_owned()],
-    };
-    let response: FindCoordinatorResponse = connection.request(&request).await?;
-    let (error, host, port) = match response.coordinators.into_iter().next() {
-        Some(found) => (found.error_code, found.host, found.port),
-        None => (response.error_code, response.host, response.port),
-    };
-    Ok(match ErrorCode::from_code(error) {
+    keys: &[String],
+) -> Result<Vec<Result<String, ErrorCode>>, ClientError> {
+    let version = connection.version(wire::ApiKey::FindCoordinator, i16::MAX)?;
+    let is_batched = version >= FIND_COORDINATOR_BATCHED;
+    let result = |error: i16, host: &str, port: i32| match ErrorCode::from_code(error) {
         ErrorCode::None => Ok(format!("{host}:{port}")),
         error => Err(error),
-    })
+    };
+    let mut results = Vec::new();
+    while results.len() < keys.len() {
+        let list =
+            first_list(&keys[results.len()..], if is_batched { NAMES_PER_REQUEST } else { 1 });
+        let request = FindCoordinatorRequest {
+            key: list[0].clone(),
+            key_type: what as i8,
+            coordinator_keys: list.to_vec(),
+        };
+        let response: FindCoordinatorResponse = connection.request(&request).await?;
+        if !is_batched {
+            results.push(result(response.error_code, &response.host, response.port));
+            continue;
+        }
+        let by_key = BTreeMap::from_iter(response.coordinators.iter().map(|one| (&one.key, one)));
+        for key in list {
+            let omitted =
+                || ErrorKind::Malformed.with(format!("the response omits {} {key}", what.name()));
+            let found = by_key.get(key).ok_or_else(omitted)?;
+            results.push(result(found.error_code, &found.host, found.port));
+        }
+    }
+    Ok(results)
 }
 
 /// Connects to the first reachable server in HOST:PORT[,...]. Returns the connection and its

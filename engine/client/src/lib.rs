@@ -18,6 +18,7 @@ pub mod isr;
 mod jaas_file;
 pub mod lag;
 mod leaders;
+mod lists;
 mod member;
 mod membership;
 mod msk_iam;
@@ -37,8 +38,8 @@ mod writer;
 
 pub use client_file::{connection_properties, is_security_setting, parse_client_file};
 pub use cluster::{
-    Cluster, Node, TopicView, committed_offsets, describe, end_offsets, find_coordinator, open_any,
-    start_offsets,
+    Cluster, CoordinatorType, Coordinators, Node, TopicView, committed_offsets, describe,
+    end_offsets, find_coordinator, open_any, start_offsets,
 };
 pub use connect::{is_refused, listens};
 pub use connection::{Connection, receive_frame};
@@ -47,6 +48,7 @@ pub use hidden_topics::infer_hidden_topics;
 pub use identity_provider::KeySetSource;
 pub use jaas_file::jaas_section;
 pub use leaders::{Leaders, current_leaders, leaders_of};
+pub use lists::{NAMES_PER_REQUEST, first_list, lists};
 pub use member::GroupMember;
 pub use membership::Membership;
 pub use node_probe::{probe_limit, probe_node};

@@ -3,9 +3,11 @@
 use super::confirm::Confirmation;
 use super::failures::{ask_every_broker, format_error, join_failures};
 use super::group_changes::{delete, delete_offsets, reset};
-use super::group_state::{Assigned, described};
-use super::lag::{self, PartitionLag};
-use super::offsets::{EARLIEST, LATEST, Lookups, offline_coordinators};
+use super::group_lookup::Groups;
+use super::group_requests::ByGroup;
+use super::group_state::{Assigned, GroupType};
+use super::lag::{self, Lags, PartitionLag};
+use super::offsets::{EARLIEST, LATEST, offline_coordinators};
 use super::offsets_file;
 use super::reset_targets::To;
 use super::share_group;
@@ -188,8 +190,7 @@ async fn list_groups(
     for (group, node) in all_groups(cluster, states, &mut failures).await {
         view.row(vec![
             json!(group.group_id),
-            // Brokers that predate KIP-848 have only classic groups and report no type.
-            json!(if group.group_type.is_empty() { "classic" } else { &group.group_type }),
+            json!(GroupType::name_in(&group)),
             json!(group.protocol_type),
             json!(group.group_state),
             json!(node),
@@ -219,21 +220,21 @@ async fn lag_by_topic(
     mut groups: Vec<String>,
     format: Format,
 ) -> Result<(), String> {
-    let (mut lookups, mut failures) = (Lookups::default(), Vec::new());
+    let (mut listed, mut failures) = (ByGroup::new(), Vec::new());
     if groups.is_empty() {
         failures.extend(offline_coordinators(cluster, OFFSETS_TOPIC).await?);
         let all = all_groups(cluster, Vec::new(), &mut failures).await;
-        groups = all.into_iter().map(|(group, _)| group.group_id).collect();
-        groups.dedup();
+        listed.extend(all.iter().map(|(group, _)| (group.group_id.clone(), GroupType::of(group))));
+        groups = listed.keys().cloned().collect();
     }
-    let mut view = lag::view();
+    let (lags, mut view) = (Lags::read(cluster, &groups, &listed).await?, lag::view());
     for group in groups {
-        failures.extend(match lag::of_group(cluster, &group, &mut lookups).await {
+        failures.extend(match lags.of_group(&group) {
             Ok((shown, partitions)) => lag::add_rows(&mut view, &group, &shown.state, &partitions),
             Err(why) => vec![why],
         });
     }
-    failures.extend(lookups.failures());
+    failures.extend(lags.lookups.failures());
     view.show(format);
     join_failures(failures)
 }
@@ -244,9 +245,9 @@ async fn describe(
     format: Format,
 ) -> Result<(), String> {
     let mut view = View::new(&OFFSET_COLUMNS);
-    let (mut lookups, mut failures) = (Lookups::default(), Vec::new());
+    let (lags, mut failures) = (Lags::read(cluster, &groups, &ByGroup::new()).await?, Vec::new());
     for group in groups {
-        let (shown, partitions) = match lag::of_group(cluster, &group, &mut lookups).await {
+        let (shown, partitions) = match lags.of_group(&group) {
             Ok(found) => found,
             Err(why) => {
                 failures.push(why);
@@ -276,7 +277,7 @@ async fn describe(
             print_line(&format!("group {group} has no members ({})", shown.state));
         }
     }
-    failures.extend(lookups.failures());
+    failures.extend(lags.lookups.failures());
     view.show(format);
     join_failures(failures)
 }
@@ -302,11 +303,12 @@ async fn members(cluster: &mut Cluster, groups: Vec<String>, format: Format) -> 
         assigned.as_ref().map(|assigned| assigned.iter().flat_map(of).collect::<Vec<_>>())
     };
     let mut failures = Vec::new();
+    let described = Groups::find(cluster, &groups).await?.describe(cluster, &ByGroup::new()).await;
     for group in groups {
-        let shown = match described(cluster, &group).await {
+        let shown = match &described[&group] {
             Ok(shown) => shown,
             Err(why) => {
-                failures.push(why);
+                failures.push(why.clone());
                 continue;
             }
         };

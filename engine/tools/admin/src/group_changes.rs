@@ -5,51 +5,64 @@
 
 use super::confirm::Confirmation;
 use super::failures::{format_error, join_failures, unchanged_if_any};
-use super::group_state::{committed, described, position};
+use super::group_lookup::{Groups, no_result, only};
+use super::group_requests::{ByGroup, OffsetKind};
+use super::group_state::{GroupType, Position};
 use super::offsets::{Offsets, Partition, name_of};
 use super::offsets_file;
 use super::reset_targets::{To, targets};
 use super::share_group;
 use super::view::{Format, View, print_line};
-use client::Cluster;
+use client::{Cluster, lists};
 use model::ErrorCode;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, OffsetCommitPartition, OffsetCommitRequest,
     OffsetCommitResponse, OffsetCommitTopic, OffsetDeletePartition, OffsetDeleteRequest,
-    OffsetDeleteResponse, OffsetDeleteTopic, OffsetFetchPartitionResponse,
+    OffsetDeleteResponse, OffsetDeleteTopic,
 };
 
 /// The error code that the coordinator returned for each partition.
 type Results = BTreeMap<Partition, i16>;
-type Commits = BTreeMap<Partition, OffsetFetchPartitionResponse>;
+type Commits = BTreeMap<Partition, Position>;
 
-async fn is_share_group(cluster: &mut Cluster, group: &str) -> Result<bool, String> {
-    let address = cluster.coordinator_of(group).await?;
-    Ok(share_group::described(cluster, &address, group).await?.is_some())
-}
-
-pub(super) async fn delete(cluster: &mut Cluster, groups: Vec<String>) -> Result<(), String> {
+pub(super) async fn delete(cluster: &mut Cluster, mut groups: Vec<String>) -> Result<(), String> {
+    let mut named = BTreeSet::new();
+    groups.retain(|group| named.insert(group.clone()));
+    let found = Groups::find(cluster, &groups).await?;
+    if groups.len() > 1 {
+        let described = found.describe(cluster, &ByGroup::new()).await;
+        let failure = |group: &String| match &described[group] {
+            Ok(shown) if shown.members.is_empty() => None,
+            Ok(_) => Some(format_error(group, ErrorCode::NonEmptyGroup.code(), None)),
+            Err(why) => Some(why.clone()),
+        };
+        unchanged_if_any(groups.iter().filter_map(failure).collect())?;
+    }
+    let unknown = found.coordinators.failures.into_iter();
+    let mut results = ByGroup::from_iter(unknown.map(|(group, why)| (group, Err(why.to_string()))));
+    for (address, ids) in &found.coordinators.by_address {
+        for list in lists(ids) {
+            let request = DeleteGroupsRequest { groups_names: list.to_vec() };
+            match cluster.request_at::<_, DeleteGroupsResponse>(address, &request).await {
+                Ok(response) => results.extend(
+                    response.results.into_iter().map(|one| (one.group_id, Ok(one.error_code))),
+                ),
+                Err(why) => results
+                    .extend(list.iter().map(|id| (id.clone(), Err(format!("group {id}: {why}"))))),
+            }
+        }
+    }
     let mut failures = Vec::new();
-    for group in groups.iter().filter(|_| groups.len() > 1) {
-        match described(cluster, group).await {
-            Ok(shown) if shown.members.is_empty() => {}
-            Ok(_) => failures.push(format_error(group, ErrorCode::NonEmptyGroup.code(), None)),
+    for group in groups {
+        match results.remove(&group).unwrap_or_else(|| Err(no_result(&group))) {
+            Ok(0) => print_line(&format!("{group}: deleted")),
+            Ok(code) => failures.push(format_error(&group, code, None)),
             Err(why) => failures.push(why),
         }
     }
-    unchanged_if_any(failures)?;
-    for group in groups {
-        let address = cluster.coordinator_of(&group).await?;
-        let request = DeleteGroupsRequest { groups_names: vec![group.clone()] };
-        let response: DeleteGroupsResponse = cluster.request_at(&address, &request).await?;
-        match response.results.first().ok_or("the broker returned no result")?.error_code {
-            0 => print_line(&format!("{group}: deleted")),
-            code => return Err(format_error(&group, code, None)),
-        }
-    }
-    Ok(())
+    join_failures(failures)
 }
 
 /// Resolves `TOPIC` and `TOPIC:0,1` arguments to partitions. A topic without indexes selects all
@@ -58,14 +71,20 @@ async fn partitions_named(
     cluster: &mut Cluster,
     named: &[String],
 ) -> Result<Vec<Partition>, String> {
+    let named = Vec::from_iter(named.iter().map(|text| match text.split_once(':') {
+        Some((topic, indexes)) => (text, topic, Some(indexes)),
+        None => (text, text.as_str(), None),
+    }));
+    let topics = BTreeSet::from_iter(named.iter().map(|(_, topic, _)| (*topic).to_owned()));
+    let metadata = cluster.metadata(Some(Vec::from_iter(topics))).await?;
+    let by_name = BTreeMap::from_iter(metadata.topics.iter().map(|topic| {
+        let indexes = BTreeSet::from_iter(topic.partitions.iter().map(|one| one.partition_index));
+        (topic.name.as_deref(), (topic, indexes))
+    }));
     let mut partitions = Vec::new();
-    for text in named {
-        let (topic, indexes) = match text.split_once(':') {
-            Some((topic, indexes)) => (topic, Some(indexes)),
-            None => (text.as_str(), None),
-        };
-        let metadata = cluster.metadata(Some(vec![topic.to_owned()])).await?;
-        let found = metadata.topics.first().ok_or("the broker returned no result for the topic")?;
+    for (text, topic, indexes) in named {
+        let (found, all) =
+            by_name.get(&Some(topic)).ok_or("the broker returned no result for the topic")?;
         match ErrorCode::from_code(found.error_code) {
             ErrorCode::None => {}
             ErrorCode::UnknownTopicOrPartition => {
@@ -73,9 +92,8 @@ async fn partitions_named(
             }
             _ => return Err(format_error(topic, found.error_code, None)),
         }
-        let all: Vec<i32> = found.partitions.iter().map(|p| p.partition_index).collect();
-        let wanted = match indexes {
-            None => all.clone(),
+        let wanted: Vec<i32> = match indexes {
+            None => all.iter().copied().collect(),
             Some(indexes) => indexes
                 .split(',')
                 .map(|index| index.parse().map_err(|_| format!("{text:?} is not TOPIC:0,1")))
@@ -101,15 +119,17 @@ pub(super) async fn delete_offsets(
     let partitions = partitions_named(cluster, &topics).await?;
     let mut topics: Vec<String> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
     topics.dedup();
-    let shown = described(cluster, &group).await?;
-    if shown.is_share {
+    let found = Groups::find(cluster, std::slice::from_ref(&group)).await?;
+    let shown = only(found.describe(cluster, &ByGroup::new()).await)?;
+    if shown.group_type == GroupType::Share {
         let results = share_group::delete_start_offsets(cluster, &group, topics).await?;
         let forgotten = results.iter().filter_map(|result| result.as_ref().ok());
         forgotten.for_each(|topic| print_line(&format!("{topic}: offsets deleted")));
         return join_failures(results.into_iter().filter_map(Result::err).collect());
     }
-    let assignments = || shown.members.iter().filter_map(|member| member.assigned.as_ref());
-    let in_use = topics.iter().filter(|topic| assignments().any(|one| one.contains_key(*topic)));
+    let assignments = shown.members.iter().filter_map(|member| member.assigned.as_ref());
+    let assigned = BTreeSet::from_iter(assignments.flat_map(BTreeMap::keys));
+    let in_use = topics.iter().filter(|topic| assigned.contains(topic));
     let code = ErrorCode::GroupSubscribedToTopic.code();
     unchanged_if_any(in_use.map(|topic| format_error(topic, code, None)).collect())?;
     let mut failures = Vec::new();
@@ -157,9 +177,12 @@ pub(super) async fn reset(
     confirmation: Confirmation,
     format: Option<Format>,
 ) -> Result<(), String> {
-    let is_share = is_share_group(cluster, &group).await?;
-    let before = position(cluster, &group, is_share).await?.into_iter();
-    let before: Offsets = before.map(|(partition, offset)| (partition, offset.start)).collect();
+    let found = Groups::find(cluster, std::slice::from_ref(&group)).await?;
+    let is_share = only(found.are_share_groups(cluster).await)?;
+    let kind = if is_share { OffsetKind::Share } else { OffsetKind::Committed };
+    let before = only(found.positions(cluster, kind, |_| true).await)?.into_iter();
+    let before: Offsets =
+        before.map(|(partition, position)| (partition, position.offset)).collect();
     let partitions = match to {
         To::Listed(rows) => partitions_listed(cluster, rows).await?,
         _ if topics.is_empty() => before.keys().cloned().collect(),
@@ -197,8 +220,8 @@ fn first_failure(
     group: &str,
     requested: &Offsets,
     results: &Results,
-) -> Option<(String, Vec<Partition>)> {
-    let (changed, failed): (Vec<_>, Vec<_>) =
+) -> Option<(String, BTreeSet<Partition>)> {
+    let (changed, failed): (BTreeSet<_>, BTreeSet<_>) =
         requested.keys().cloned().partition(|partition| results.get(partition) == Some(&0));
     let failed = failed.first()?;
     let why = match results.get(failed).copied().map(ErrorCode::from_code) {
@@ -212,7 +235,7 @@ fn first_failure(
 }
 
 /// The error of a reset that had changed some partitions, given the results of undoing that.
-fn after_undo(why: &str, changed: &[Partition], undone: Result<Results, String>) -> String {
+fn after_undo(why: &str, changed: &BTreeSet<Partition>, undone: Result<Results, String>) -> String {
     let is_left = |one: &&Partition| !undone.as_ref().is_ok_and(|all| all.get(*one) == Some(&0));
     let left: Vec<String> = changed.iter().filter(is_left).map(name_of).collect();
     match left.is_empty() {
@@ -239,12 +262,14 @@ async fn reset_share_group(
 }
 
 async fn reset_commits(cluster: &mut Cluster, group: &str, after: &Offsets) -> Result<(), String> {
-    let mut old = committed(cluster, group).await?;
-    let new = |(partition, offset): (&Partition, &i64)| {
-        let (committed_offset, metadata) = (Some(*offset), Some(String::new()));
-        let commit =
-            OffsetFetchPartitionResponse { committed_offset, metadata, ..Default::default() };
-        (partition.clone(), commit)
+    // The offsets are read again, because the operator may have taken time to confirm.
+    let found = Groups::find(cluster, &[group.to_owned()]).await?;
+    let mut old = only(found.positions(cluster, OffsetKind::Committed, |_| true).await)?;
+    let new = |(partition, &offset): (&Partition, &i64)| {
+        (
+            partition.clone(),
+            Position { offset, metadata: Some(String::new()), ..Position::default() },
+        )
     };
     let results = commit(cluster, group, after.iter().map(new).collect()).await?;
     let Some((why, changed)) = first_failure(group, after, &results) else { return Ok(()) };
@@ -269,8 +294,8 @@ async fn commit(cluster: &mut Cluster, group: &str, commits: Commits) -> Result<
     for ((topic, partition_index), one) in commits {
         by_topic.entry(topic).or_default().push(OffsetCommitPartition {
             partition_index,
-            committed_offset: one.committed_offset.unwrap_or(-1),
-            committed_leader_epoch: one.committed_leader_epoch,
+            committed_offset: one.offset,
+            committed_leader_epoch: one.leader_epoch,
             committed_metadata: one.metadata,
         });
     }

@@ -1,29 +1,69 @@
-//! Reads the members and the offsets of a group, whatever its protocol.
+//! The members and the offsets of a group, whatever its protocol.
 
-use super::failures::format_error;
-use super::offsets::Partition;
-use super::share_group::{self, ShareOffset};
+use super::group_requests::OffsetKind;
 use super::streams_group;
-use client::Cluster;
-use model::ErrorCode;
+use model::LeaderEpoch;
 use std::collections::BTreeMap;
-use wire::ApiKey;
 use wire::consumer_protocol::partitions_of;
 use wire::messages::{
-    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribeGroupsRequest,
-    DescribeGroupsResponse, DescribedAssignment, DescribedConsumer, DescribedConsumerGroup,
+    DescribedAssignment, DescribedConsumer, DescribedConsumerGroup, DescribedGroup,
     DescribedGroupMember, DescribedShareGroup, DescribedShareMember, DescribedStreamsGroup,
-    DescribedStreamsMember, OffsetFetchPartitionResponse,
+    DescribedStreamsMember, ListedGroup,
 };
+
+/// The type of a group, which selects the API that describes it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum GroupType {
+    Classic,
+    Consumer,
+    /// Its members share partitions and acknowledge individual records.
+    Share,
+    Streams,
+}
+
+impl GroupType {
+    /// The order in which a group of an unknown type is described. Every broker supports the last.
+    pub(super) const ALL: [Self; 4] = [Self::Share, Self::Consumer, Self::Streams, Self::Classic];
+
+    /// Brokers that predate KIP-848 have only classic groups and report no type.
+    pub(super) fn name_in(listed: &ListedGroup) -> &str {
+        if listed.group_type.is_empty() { "classic" } else { &listed.group_type }
+    }
+
+    pub(super) fn of(listed: &ListedGroup) -> Self {
+        match &*listed.group_type.to_lowercase() {
+            "consumer" => Self::Consumer,
+            "share" => Self::Share,
+            "streams" => Self::Streams,
+            _ => Self::Classic,
+        }
+    }
+
+    pub(super) fn offsets(self) -> OffsetKind {
+        if self == Self::Share { OffsetKind::Share } else { OffsetKind::Committed }
+    }
+}
+
+/// The progress of a group in one partition.
+#[derive(Clone, Default)]
+pub(super) struct Position {
+    /// The committed offset, or the start offset of a share group, before which all records are
+    /// acknowledged or archived.
+    pub(super) offset: i64,
+    pub(super) leader_epoch: Option<LeaderEpoch>,
+    pub(super) metadata: Option<String>,
+    /// A share group's number of unfinished records, if the broker reports it.
+    pub(super) lag: Option<i64>,
+    /// A share group's counts of in-flight, delivered and rejected records, if the broker reports them.
+    pub(super) counts: Option<[i64; 3]>,
+}
 
 /// The description of a group, independent of its protocol.
 pub(super) struct GroupView {
+    pub(super) group_type: GroupType,
     pub(super) state: String,
     /// The group epoch and the target assignment epoch. Classic groups have none.
     pub(super) epochs: Option<[i32; 2]>,
-    /// Whether this is a share group, whose members share partitions and acknowledge individual
-    /// records.
-    pub(super) is_share: bool,
     pub(super) members: Vec<GroupMemberView>,
 }
 
@@ -45,40 +85,8 @@ pub(super) struct GroupMemberView {
 /// Partition indexes by topic name.
 pub(super) type Assigned = BTreeMap<String, Vec<i32>>;
 
-pub(super) async fn described(cluster: &mut Cluster, group: &str) -> Result<GroupView, String> {
-    let address = cluster.coordinator_of(group).await?;
-    // This comes first, because it waits for a coordinator that is loading.
-    if let Some(found) = share_group::described(cluster, &address, group).await? {
-        return Ok(of_share_group(found));
-    }
-    if cluster.supports(ApiKey::ConsumerGroupDescribe).await? {
-        let request = ConsumerGroupDescribeRequest {
-            group_ids: vec![group.to_owned()],
-            ..Default::default()
-        };
-        let response: ConsumerGroupDescribeResponse =
-            cluster.request_at(&address, &request).await?;
-        let found = response.groups.into_iter().next();
-        // A classic group is described by DescribeGroups below.
-        let is_consumer = share_group::is_of_type(group, found.as_ref().map(|one| one.error_code))?;
-        if let Some(found) = found.filter(|_| is_consumer) {
-            return Ok(of_consumer_protocol(found));
-        }
-    }
-    if let Some(found) = streams_group::described(cluster, &address, group).await? {
-        return Ok(of_streams_group(found));
-    }
-    let request = DescribeGroupsRequest { groups: vec![group.to_owned()], ..Default::default() };
-    let response: DescribeGroupsResponse = cluster.request_at(&address, &request).await?;
-    let found = response.groups.into_iter().next();
-    let found = found.ok_or("the broker returned no result for the group")?;
-    if found.error_code != 0 {
-        return Err(format_error(group, found.error_code, found.error_message.as_deref()));
-    }
-    if found.group_state == "Dead" {
-        return Err(format_error(group, ErrorCode::GroupIdNotFound.code(), None));
-    }
-    let is_consumer = found.protocol_type == "consumer";
+pub(super) fn of_classic_group(group: DescribedGroup) -> GroupView {
+    let is_consumer = group.protocol_type == "consumer";
     let member = |member: DescribedGroupMember| GroupMemberView {
         member_id: member.member_id,
         instance_id: member.group_instance_id,
@@ -89,8 +97,8 @@ pub(super) async fn described(cluster: &mut Cluster, group: &str) -> Result<Grou
         target: None,
         tasks: None,
     };
-    let members = found.members.into_iter().map(member).collect();
-    Ok(GroupView { state: found.group_state, epochs: None, is_share: false, members })
+    let members = group.members.into_iter().map(member).collect();
+    GroupView { group_type: GroupType::Classic, state: group.group_state, epochs: None, members }
 }
 
 fn assigned(assignment: DescribedAssignment) -> Assigned {
@@ -98,7 +106,7 @@ fn assigned(assignment: DescribedAssignment) -> Assigned {
     topics.map(|topic| (topic.topic_name, topic.partitions)).collect()
 }
 
-fn of_share_group(group: DescribedShareGroup) -> GroupView {
+pub(super) fn of_share_group(group: DescribedShareGroup) -> GroupView {
     let member = |member: DescribedShareMember| GroupMemberView {
         member_id: member.member_id,
         instance_id: None,
@@ -111,10 +119,10 @@ fn of_share_group(group: DescribedShareGroup) -> GroupView {
     };
     let members = group.members.into_iter().map(member).collect();
     let epochs = Some([group.group_epoch, group.assignment_epoch]);
-    GroupView { state: group.group_state, epochs, is_share: true, members }
+    GroupView { group_type: GroupType::Share, state: group.group_state, epochs, members }
 }
 
-fn of_streams_group(group: DescribedStreamsGroup) -> GroupView {
+pub(super) fn of_streams_group(group: DescribedStreamsGroup) -> GroupView {
     let topology = group.topology.as_ref();
     let member = |member: DescribedStreamsMember| GroupMemberView {
         tasks: Some([&member.assignment, &member.target_assignment].map(streams_group::names)),
@@ -128,10 +136,10 @@ fn of_streams_group(group: DescribedStreamsGroup) -> GroupView {
     };
     let members = group.members.into_iter().map(member).collect();
     let epochs = Some([group.group_epoch, group.assignment_epoch]);
-    GroupView { state: group.group_state, epochs, is_share: false, members }
+    GroupView { group_type: GroupType::Streams, state: group.group_state, epochs, members }
 }
 
-fn of_consumer_protocol(group: DescribedConsumerGroup) -> GroupView {
+pub(super) fn of_consumer_group(group: DescribedConsumerGroup) -> GroupView {
     let member = |member: DescribedConsumer| GroupMemberView {
         member_id: member.member_id,
         instance_id: member.instance_id,
@@ -144,42 +152,5 @@ fn of_consumer_protocol(group: DescribedConsumerGroup) -> GroupView {
     };
     let members = group.members.into_iter().map(member).collect();
     let epochs = Some([group.group_epoch, group.assignment_epoch]);
-    GroupView { state: group.group_state, epochs, is_share: false, members }
-}
-
-/// Returns the group's committed offset or share start offset for each partition, with the lag if
-/// the broker reports it.
-pub(super) async fn position(
-    cluster: &mut Cluster,
-    group: &str,
-    is_share: bool,
-) -> Result<BTreeMap<Partition, ShareOffset>, String> {
-    if is_share {
-        return share_group::offsets(cluster, group).await;
-    }
-    let committed = committed(cluster, group).await?;
-    let offset = |(partition, one): (_, OffsetFetchPartitionResponse)| {
-        Some((partition, ShareOffset { start: one.committed_offset?, lag: None, counts: None }))
-    };
-    Ok(committed.into_iter().filter_map(offset).collect())
-}
-
-/// The commits of a group that is no share group. Each has an offset.
-pub(super) async fn committed(
-    cluster: &mut Cluster,
-    group: &str,
-) -> Result<BTreeMap<Partition, OffsetFetchPartitionResponse>, String> {
-    let found = cluster.committed_offsets(group).await?;
-    let mut commits = BTreeMap::new();
-    for topic in found.map_err(|error| format_error(group, error.code(), None))? {
-        for one in topic.partitions {
-            if one.error_code != 0 {
-                let what = format!("{group}: {}-{}", topic.name, one.partition_index);
-                return Err(format_error(&what, one.error_code, None));
-            }
-            let key = (topic.name.clone(), one.partition_index);
-            commits.extend(one.committed_offset.map(|_| (key, one)));
-        }
-    }
-    Ok(commits)
+    GroupView { group_type: GroupType::Consumer, state: group.group_state, epochs, members }
 }

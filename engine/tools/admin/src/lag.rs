@@ -1,7 +1,9 @@
-//! Reads the lag of a group in each partition, and sums it for each topic.
+//! Reads the lag of groups in each partition, and sums it for each topic.
 
-use super::group_state::{GroupView, described, position};
-use super::offsets::{EARLIEST, LATEST, Lookups, Partition};
+use super::group_lookup::{Groups, Results};
+use super::group_requests::{ByGroup, OffsetKind};
+use super::group_state::{GroupType, GroupView, Position};
+use super::offsets::{self, EARLIEST, LATEST, Lookups, Partition};
 use super::view::{View, remark};
 use client::Cluster;
 use client::lag::{Lag, Offsets, Total};
@@ -17,60 +19,109 @@ pub(super) struct PartitionLag {
     pub(super) owner: Option<usize>,
 }
 
-/// Returns the group, and its lag in all partitions of the topics in which it has a committed offset
-/// or a consumer. The partitions are sorted.
-pub(super) async fn of_group(
-    cluster: &mut Cluster,
-    group: &str,
-    lookups: &mut Lookups,
-) -> Result<(GroupView, Vec<PartitionLag>), String> {
-    let shown = described(cluster, group).await?;
-    let position = position(cluster, group, shown.is_share).await?;
-    // Several members of a share group may have a partition. One of them is shown.
+/// The state of groups and of the logs that they read. Each log is looked up once for all groups.
+pub(super) struct Lags {
+    groups: Results<GroupView>,
+    /// It has the groups that were described.
+    positions: Results<BTreeMap<Partition, Position>>,
+    /// The partition indexes of each topic in the metadata.
+    topics: BTreeMap<String, Vec<i32>>,
+    starts: offsets::Offsets,
+    ends: offsets::Offsets,
+    pub(super) lookups: Lookups,
+}
+
+/// The assigned partitions, each with the index of its member. Several members of a share group may
+/// have a partition, and one of them is shown.
+fn owners(group: &GroupView) -> BTreeMap<Partition, usize> {
     let mut owners = BTreeMap::new();
-    for (owner, member) in shown.members.iter().enumerate() {
+    for (owner, member) in group.members.iter().enumerate() {
         for (topic, indexes) in member.assigned.iter().flatten() {
             owners.extend(indexes.iter().map(|index| ((topic.clone(), *index), owner)));
         }
     }
-    let known = position.keys().chain(owners.keys()).cloned().collect();
-    let partitions = with_rest_of_topics(cluster, known).await?;
-    let ends = lookups.list(cluster, &partitions, LATEST).await?;
-    let starts = lookups.list(cluster, &partitions, EARLIEST).await?;
-    let lag = |partition: Partition| {
-        let current = position.get(&partition);
-        let offsets = Offsets {
-            committed: current.map(|current| current.start),
-            start: starts.get(&partition).copied(),
-            end: ends.get(&partition).copied(),
-            reported_lag: current.and_then(|current| current.lag),
-        };
-        PartitionLag {
-            offsets,
-            lag: Lag::of(offsets),
-            owner: owners.get(&partition).copied(),
-            partition,
-        }
-    };
-    let lags: Vec<PartitionLag> = partitions.into_iter().map(lag).collect();
-    warn_of_unread(group, Total::of(lags.iter().map(|one| one.lag)));
-    Ok((shown, lags))
+    owners
 }
 
-async fn with_rest_of_topics(
-    cluster: &mut Cluster,
-    mut partitions: BTreeSet<Partition>,
-) -> Result<Vec<Partition>, String> {
-    let mut topics = Vec::from_iter(partitions.iter().map(|(topic, _)| topic.clone()));
+fn topics_of(partitions: &BTreeSet<Partition>) -> Vec<String> {
+    let mut topics = Vec::from_iter(partitions.iter().map(|(topic, _)| topic));
     topics.dedup();
-    if !topics.is_empty() {
-        for topic in cluster.metadata(Some(topics)).await?.topics {
-            let name = topic.name.unwrap_or_default();
-            partitions
-                .extend(topic.partitions.iter().map(|one| (name.clone(), one.partition_index)));
+    topics.into_iter().cloned().collect()
+}
+
+impl Lags {
+    /// `listed` has the types of the groups that are already known.
+    pub(super) async fn read(
+        cluster: &mut Cluster,
+        ids: &[String],
+        listed: &ByGroup<GroupType>,
+    ) -> Result<Self, String> {
+        let found = Groups::find(cluster, ids).await?;
+        let (groups, mut positions) = (found.describe(cluster, listed).await, Results::new());
+        for kind in [OffsetKind::Committed, OffsetKind::Share] {
+            let has_kind =
+                |id: &str| groups[id].as_ref().is_ok_and(|one| one.group_type.offsets() == kind);
+            positions.extend(found.positions(cluster, kind, has_kind).await);
         }
+        let mut known = BTreeSet::new();
+        for (id, offsets) in &positions {
+            if let (Ok(group), Ok(offsets)) = (&groups[id], offsets) {
+                known.extend(offsets.keys().cloned().chain(owners(group).into_keys()));
+            }
+        }
+        let mut lags = Self {
+            groups,
+            positions,
+            topics: BTreeMap::new(),
+            starts: BTreeMap::new(),
+            ends: BTreeMap::new(),
+            lookups: Lookups::default(),
+        };
+        if !known.is_empty() {
+            for topic in cluster.metadata(Some(topics_of(&known))).await?.topics {
+                let indexes = topic.partitions.iter().map(|one| one.partition_index);
+                lags.topics.insert(topic.name.unwrap_or_default(), indexes.collect());
+            }
+        }
+        let partitions = lags.with_rest_of_topics(known);
+        lags.ends = lags.lookups.list(cluster, &partitions, LATEST).await?;
+        lags.starts = lags.lookups.list(cluster, &partitions, EARLIEST).await?;
+        Ok(lags)
     }
-    Ok(Vec::from_iter(partitions))
+
+    fn with_rest_of_topics(&self, mut partitions: BTreeSet<Partition>) -> Vec<Partition> {
+        for topic in topics_of(&partitions) {
+            let indexes = self.topics.get(&topic).into_iter().flatten();
+            partitions.extend(indexes.map(|index| (topic.clone(), *index)));
+        }
+        Vec::from_iter(partitions)
+    }
+
+    /// Returns one of the groups, and its lag in all partitions of the topics in which it has a
+    /// committed offset or a consumer. The partitions are sorted.
+    pub(super) fn of_group(&self, id: &str) -> Result<(&GroupView, Vec<PartitionLag>), String> {
+        let group = self.groups[id].as_ref()?;
+        let (positions, owners) = (self.positions[id].as_ref()?, owners(group));
+        let known = positions.keys().chain(owners.keys()).cloned().collect();
+        let lag = |partition: Partition| {
+            let current = positions.get(&partition);
+            let offsets = Offsets {
+                committed: current.map(|current| current.offset),
+                start: self.starts.get(&partition).copied(),
+                end: self.ends.get(&partition).copied(),
+                reported_lag: current.and_then(|current| current.lag),
+            };
+            PartitionLag {
+                offsets,
+                lag: Lag::of(offsets),
+                owner: owners.get(&partition).copied(),
+                partition,
+            }
+        };
+        let lags = Vec::from_iter(self.with_rest_of_topics(known).into_iter().map(lag));
+        warn_of_unread(id, Total::of(lags.iter().map(|one| one.lag)));
+        Ok((group, lags))
+    }
 }
 
 fn warn_of_unread(group: &str, total: Total) {

@@ -19,6 +19,8 @@ mod feature;
 mod flags;
 mod group;
 mod group_changes;
+mod group_lookup;
+mod group_requests;
 mod group_state;
 mod lag;
 mod link;

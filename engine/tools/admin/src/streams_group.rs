@@ -1,30 +1,8 @@
 //! Describes streams groups (KIP-1071) for `weir group`: their tasks, and the partitions that the
 //! tasks read.
 
-use super::share_group::is_of_type;
-use client::Cluster;
 use std::collections::BTreeMap;
-use wire::ApiKey;
-use wire::messages::{
-    DescribedStreamsGroup, DescribedTasks, DescribedTopology, StreamsGroupDescribeRequest,
-    StreamsGroupDescribeResponse, TaskIds,
-};
-
-/// Describes the group, or returns `None` if it is not a streams group.
-pub(super) async fn described(
-    cluster: &mut Cluster,
-    address: &str,
-    group: &str,
-) -> Result<Option<DescribedStreamsGroup>, String> {
-    if !cluster.supports(ApiKey::StreamsGroupDescribe).await? {
-        return Ok(None);
-    }
-    let group_ids = vec![group.to_owned()];
-    let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
-    let response: StreamsGroupDescribeResponse = cluster.request_at(address, &request).await?;
-    let found = response.groups.into_iter().next();
-    Ok(is_of_type(group, found.as_ref().map(|found| found.error_code))?.then_some(found).flatten())
-}
+use wire::messages::{DescribedTasks, DescribedTopology, TaskIds};
 
 /// Formats tasks as Kafka Streams does, such as `0_3`, and marks standby and warm-up tasks.
 pub(super) fn names(tasks: &DescribedTasks) -> Vec<String> {
@@ -40,7 +18,7 @@ pub(super) fn names(tasks: &DescribedTasks) -> Vec<String> {
 }
 
 /// The partitions that a member's active tasks read.
-pub(crate) fn read_by(
+pub(super) fn read_by(
     tasks: &DescribedTasks,
     topology: Option<&DescribedTopology>,
 ) -> BTreeMap<String, Vec<i32>> {

@@ -1,6 +1,7 @@
 //! One sample of a cluster. A value that the cluster did not report is `None`, never zero.
 
 use crate::cluster::check::Check;
+use crate::group_state::GroupMemberView;
 use client::lag::Lag;
 use runtime::clock::Nanos;
 use std::collections::BTreeMap;
@@ -90,17 +91,8 @@ pub(super) struct Group {
     /// Why the members or the offsets are unknown.
     pub(super) error: Option<String>,
     /// `None` if the group could not be described.
-    pub(super) members: Option<Vec<Member>>,
+    pub(super) members: Option<Vec<GroupMemberView>>,
     pub(super) partitions: BTreeMap<PartitionId, Position>,
-}
-
-pub(super) struct Member {
-    pub(super) member_id: String,
-    pub(super) instance_id: Option<String>,
-    pub(super) client_id: String,
-    pub(super) host: String,
-    /// Partitions by topic. `None` for a protocol that assigns other things, such as Connect's.
-    pub(super) assignment: Option<BTreeMap<String, Vec<i32>>>,
 }
 
 /// The progress of a group in one partition.

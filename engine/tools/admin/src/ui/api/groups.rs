@@ -85,8 +85,8 @@ pub(super) fn describe(console: &Console, name: &str) -> Result<Value, Failure> 
             "member_id": member.member_id,
             "instance_id": member.instance_id,
             "client_id": member.client_id,
-            "host": member.host,
-            "assignment": member.assignment,
+            "host": member.client_host,
+            "assignment": member.assigned,
         })
     });
     // The most lag comes first. A partition with an unknown lag precedes those without any.

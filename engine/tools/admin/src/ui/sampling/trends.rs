@@ -86,10 +86,10 @@ impl Trends {
 /// consumers.
 fn add_consumers(group: &mut Group, topics: &BTreeMap<String, Topic>) {
     let members = group.members.as_deref().unwrap_or_default();
-    let is_known = group.members.is_some() && members.iter().all(|one| one.assignment.is_some());
+    let is_known = group.members.is_some() && members.iter().all(|one| one.assigned.is_some());
     let mut consumers: BTreeMap<(&str, i32), Vec<String>> = BTreeMap::new();
     for member in members {
-        for (topic, indexes) in member.assignment.iter().flatten() {
+        for (topic, indexes) in member.assigned.iter().flatten() {
             for index in indexes {
                 consumers.entry((topic, *index)).or_default().push(member.client_id.clone());
             }
