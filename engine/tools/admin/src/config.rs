@@ -353,7 +353,7 @@ pub(crate) async fn of_topics(
     name: &str,
 ) -> Result<BTreeMap<String, String>, String> {
     let mut found = BTreeMap::new();
-    for result in describe_topics(cluster, topics, &[name]).await? {
+    for result in describe_topics(cluster, topics, Some(&[name])).await? {
         let (topic, mut values) = values_of(result)?;
         found.extend(values.remove(name).map(|value| (topic, value)));
     }
@@ -369,7 +369,7 @@ pub(crate) async fn of_existing_topics(
     topics: BTreeSet<String>,
     names: &[&str],
 ) -> Result<BTreeMap<String, Values>, String> {
-    let results = describe_topics(cluster, topics, names).await?.into_iter();
+    let results = describe_topics(cluster, topics, Some(names)).await?.into_iter();
     results.filter(|one| !is_deleted(one.error_code)).map(values_of).collect()
 }
 
@@ -386,10 +386,11 @@ fn values_of(result: DescribeConfigsResult) -> Result<(String, Values), String> 
     Ok((result.resource_name, values.collect()))
 }
 
+/// Describes the configs with these names, or all of them.
 async fn describe_topics(
     cluster: &mut Cluster,
     topics: BTreeSet<String>,
-    names: &[&str],
+    names: Option<&[&str]>,
 ) -> Result<Vec<DescribeConfigsResult>, String> {
     let mut results = Vec::new();
     let topics: Vec<String> = topics.into_iter().collect();
@@ -397,7 +398,8 @@ async fn describe_topics(
         let resource = |topic: &String| DescribeConfigsResource {
             resource_type: Kind::Topic.code(),
             resource_name: topic.clone(),
-            configuration_keys: Some(names.iter().map(|name| (*name).to_owned()).collect()),
+            configuration_keys: names
+                .map(|names| names.iter().map(|name| (*name).to_owned()).collect()),
         };
         let request = DescribeConfigsRequest {
             resources: some.iter().map(resource).collect(),
@@ -419,13 +421,18 @@ pub(crate) async fn set_on_broker(
     Ok(set.map(|entry| entry.name).collect())
 }
 
-/// The settings that a topic overrides. If the ACLs hide them, it says so and returns `None`.
+/// The settings that each of these topics overrides, or `None` if the ACLs hide them.
 pub(crate) async fn own_settings(
     cluster: &mut Cluster,
-    topic: &str,
-) -> Result<Option<BTreeMap<String, String>>, String> {
-    let result = described(cluster, Kind::Topic, topic, false).await?;
-    let what = format!("cannot read the settings of {topic}");
+    topics: BTreeSet<String>,
+) -> Result<BTreeMap<String, Result<Option<Values>, String>>, String> {
+    let results = describe_topics(cluster, topics, None).await?.into_iter();
+    Ok(results.map(|result| (result.resource_name.clone(), own_values(result))).collect())
+}
+
+/// Says so if the ACLs hide the settings.
+fn own_values(result: DescribeConfigsResult) -> Result<Option<Values>, String> {
+    let what = format!("cannot read the settings of {}", result.resource_name);
     let failure = || format_error(&what, result.error_code, result.error_message.as_deref());
     match ErrorCode::from_code(result.error_code) {
         ErrorCode::None => {}

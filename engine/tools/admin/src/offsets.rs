@@ -142,13 +142,13 @@ impl Lookups {
         }
         let metadata = cluster.metadata(Some(topics.into_iter().collect())).await?;
         let (leaders, mut by_leader) = (leaders_of(&metadata), BTreeMap::<_, Vec<_>>::new());
+        let failed = metadata.topics.iter().filter(|one| one.error_code != 0);
+        let errors = BTreeMap::from_iter(failed.map(|one| (one.name.as_ref(), one.error_code)));
         for partition in partitions {
-            let topic =
-                || metadata.topics.iter().find(|one| one.name.as_ref() == Some(&partition.0));
             match leaders.get(partition).and_then(|id| Some((*id, cluster.address_of(*id)?))) {
                 Some(leader) => by_leader.entry(leader).or_default().push(partition),
                 None => {
-                    let error = topic().map(|one| one.error_code).filter(|code| *code != 0);
+                    let error = errors.get(&Some(&partition.0)).copied();
                     let why =
                         error.map(ErrorCode::from_code).map_or(Missing::NoLeader, Missing::Refused);
                     self.missing.insert(partition.clone(), why);

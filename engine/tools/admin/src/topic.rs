@@ -190,6 +190,8 @@ async fn describe(cluster: &mut Cluster, names: Vec<String>, format: Format) -> 
     lookups.missing.retain(|_, why| *why != Missing::NoLeader);
     let (sizes, of_sizes) = sizes::by_broker(cluster).await;
     failures.extend(lookups.failures().into_iter().chain(of_sizes));
+    let own = super::config::own_settings(cluster, topics.iter().map(name).collect()).await;
+    let own = own.map_err(|why| failures.push(why)).ok();
     let mut shown = Vec::new();
     for topic in &mut topics {
         let name = name(topic);
@@ -209,7 +211,9 @@ async fn describe(cluster: &mut Cluster, names: Vec<String>, format: Format) -> 
                 json!(sizes::largest(&sizes, &key)),
             ]);
         }
-        let settings = super::config::own_settings(cluster, &name).await;
+        let omitted = Err(format!("{name}: the broker returned no settings"));
+        let settings =
+            own.as_ref().map_or(Ok(None), |own| own.get(&name).unwrap_or(&omitted).clone());
         let settings = settings.map_err(|why| failures.push(why)).ok().flatten();
         match format {
             Format::Json => shown.push(json!({

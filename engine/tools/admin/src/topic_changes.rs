@@ -6,6 +6,7 @@ use super::units::display_seconds;
 use client::Cluster;
 use model::ErrorCode;
 use runtime::{clock, timer};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use wire::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
@@ -121,7 +122,8 @@ pub(super) async fn send<Q: TopicChange>(
         }
         report(&format!("controller_mutation_rate is exceeded; retrying in {time}"));
         timer::sleep(pause).await;
-        request.retain_topics(|name| throttled.iter().any(|outcome| outcome.topic == name));
+        let names = BTreeSet::from_iter(throttled.iter().map(|outcome| outcome.topic.as_str()));
+        request.retain_topics(|name| names.contains(name));
     }
 }
 

@@ -2,14 +2,15 @@
 //! producers.
 
 use super::failures::{format_error, join_failures};
-use super::offsets::{leaders_of, offline_coordinators};
+use super::offsets::offline_coordinators;
 use super::view::{Format, View, print_line};
 use crate::failures::ask_every_broker;
 use clap::Subcommand;
-use client::Cluster;
+use client::{Cluster, CoordinatorType, lists};
 use model::ErrorCode;
 use runtime::{clock, timer};
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::messages::{
     DescribeProducersRequest, DescribeProducersResponse, DescribeProducersTopic,
@@ -148,33 +149,51 @@ async fn describe(cluster: &mut Cluster, ids: Vec<String>, format: Format) -> Re
     ];
     let mut view = View::new(&columns);
     let mut failures = Vec::new();
+    let coordinators = cluster.coordinators_of(CoordinatorType::Transaction, &ids).await?;
+    let unknown = coordinators.failures.into_iter();
+    let mut results = BTreeMap::from_iter(unknown.map(|(id, why)| (id, Err(why.to_string()))));
+    for (address, ids) in &coordinators.by_address {
+        for list in lists(ids) {
+            let request = DescribeTransactionsRequest { transactional_ids: list.to_vec() };
+            match cluster.request_at::<_, DescribeTransactionsResponse>(address, &request).await {
+                Ok(response) => {
+                    let states = response.transaction_states.into_iter();
+                    results.extend(states.map(|one| (one.transactional_id.clone(), Ok(one))));
+                }
+                Err(why) => {
+                    results.extend(list.iter().map(|id| (id.clone(), Err(format!("{id}: {why}")))));
+                }
+            }
+        }
+    }
     for id in ids {
-        let coordinator = cluster.transaction_coordinator_of(&id).await?;
-        let request = DescribeTransactionsRequest { transactional_ids: vec![id] };
-        let response: DescribeTransactionsResponse =
-            cluster.request_at(&coordinator, &request).await?;
-        for found in response.transaction_states {
-            if found.error_code != 0 {
-                failures.push(format_error(&found.transactional_id, found.error_code, None));
+        let found = match results.get(&id) {
+            Some(Ok(found)) if found.error_code == 0 => found,
+            failed => {
+                failures.push(match failed {
+                    Some(Ok(found)) => format_error(&id, found.error_code, None),
+                    Some(Err(why)) => why.clone(),
+                    None => format!("{id}: the broker returned no result"),
+                });
                 continue;
             }
-            let named = |topic: &wire::messages::TransactionTopic| {
-                let of = |index: &i32| format!("{}-{index}", topic.topic);
-                topic.partitions.iter().map(of).collect::<Vec<_>>()
-            };
-            let partitions: Vec<String> = found.topics.iter().flat_map(named).collect();
-            let started = found.transaction_start_time_ms;
-            let running = started.map(|started| clock::unix_ms().saturating_sub(started));
-            view.row(vec![
-                json!(found.transactional_id),
-                json!(found.producer_id),
-                json!(found.producer_epoch),
-                json!(found.transaction_state),
-                json!(found.transaction_timeout_ms),
-                json!(running),
-                json!(partitions),
-            ]);
-        }
+        };
+        let named = |topic: &wire::messages::TransactionTopic| {
+            let of = |index: &i32| format!("{}-{index}", topic.topic);
+            topic.partitions.iter().map(of).collect::<Vec<_>>()
+        };
+        let partitions: Vec<String> = found.topics.iter().flat_map(named).collect();
+        let started = found.transaction_start_time_ms;
+        let running = started.map(|started| clock::unix_ms().saturating_sub(started));
+        view.row(vec![
+            json!(found.transactional_id),
+            json!(found.producer_id),
+            json!(found.producer_epoch),
+            json!(found.transaction_state),
+            json!(found.transaction_timeout_ms),
+            json!(running),
+            json!(partitions),
+        ]);
     }
     if !view.is_empty() || failures.is_empty() {
         view.show(format);
@@ -182,34 +201,48 @@ async fn describe(cluster: &mut Cluster, ids: Vec<String>, format: Format) -> Re
     join_failures(failures)
 }
 
-/// Each partition of a topic, or `only` one, with its leader's address and its producers.
+/// The address of a partition's leader and the partition's producers, or why they are unknown.
+type Producers = Result<(String, Vec<ProducerState>), String>;
+
+/// The producers of each partition of a topic, or of `only` one.
 async fn producers_of(
     cluster: &mut Cluster,
     topic: &str,
     only: Option<i32>,
-) -> Result<Vec<(i32, String, Vec<ProducerState>)>, String> {
+) -> Result<BTreeMap<i32, Producers>, String> {
     let metadata = cluster.metadata(Some(vec![topic.to_owned()])).await?;
     let described = metadata.topics.first().ok_or("the broker returned no result for the topic")?;
     if described.error_code != 0 {
         return Err(format_error(topic, described.error_code, None));
     }
-    let (leaders, name, mut found) = (leaders_of(&metadata), topic.to_owned(), Vec::new());
-    let mut indexes: Vec<i32> =
-        described.partitions.iter().map(|one| one.partition_index).collect();
-    indexes.sort_unstable();
-    for index in indexes.into_iter().filter(|index| only.is_none_or(|only| only == *index)) {
-        let address = leaders.get(&(name.clone(), index)).and_then(|id| cluster.address_of(*id));
-        let address = address
-            .ok_or_else(|| format!("{name}-{index}: the partition leader is unavailable"))?;
-        let requested =
-            DescribeProducersTopic { name: name.clone(), partition_indexes: vec![index] };
-        let request = DescribeProducersRequest { topics: vec![requested] };
-        let response: DescribeProducersResponse = cluster.request_at(&address, &request).await?;
-        for partition in response.topics.into_iter().flat_map(|topic| topic.partitions) {
-            if partition.error_code != 0 {
-                return Err(format_error(&format!("{name}-{index}"), partition.error_code, None));
+    let (mut by_leader, mut found) = (BTreeMap::<_, Vec<i32>>::new(), BTreeMap::new());
+    let failure = |index: i32, why: &str| (index, Err(format!("{topic}-{index}: {why}")));
+    let is_wanted = |index: i32| only.is_none_or(|only| only == index);
+    for one in described.partitions.iter().filter(|one| is_wanted(one.partition_index)) {
+        match cluster.address_of(one.leader_id) {
+            Some(address) => by_leader.entry(address).or_default().push(one.partition_index),
+            None => {
+                found.extend([failure(one.partition_index, "the partition leader is unavailable")])
             }
-            found.push((index, address.clone(), partition.active_producers));
+        }
+    }
+    for (address, indexes) in by_leader {
+        let requested =
+            DescribeProducersTopic { name: topic.to_owned(), partition_indexes: indexes.clone() };
+        let request = DescribeProducersRequest { topics: vec![requested] };
+        let response = cluster.request_at::<_, DescribeProducersResponse>(&address, &request).await;
+        let why = response
+            .as_ref()
+            .map_or_else(ToString::to_string, |_| "the broker returned no result".to_owned());
+        found.extend(indexes.into_iter().map(|index| failure(index, &why)));
+        for one in
+            response.into_iter().flat_map(|all| all.topics).flat_map(|topic| topic.partitions)
+        {
+            let producers = match one.error_code {
+                0 => Ok((address.clone(), one.active_producers)),
+                code => Err(format_error(&format!("{topic}-{}", one.partition_index), code, None)),
+            };
+            found.insert(one.partition_index, producers);
         }
     }
     Ok(found)
@@ -229,7 +262,9 @@ async fn producers(
         "IDLE-MS",
         "OPEN-SINCE-OFFSET",
     ]);
-    for (index, _, producers) in producers_of(cluster, topic, None).await? {
+    let mut failures = Vec::new();
+    for (index, result) in producers_of(cluster, topic, None).await? {
+        let Ok((_, producers)) = result.map_err(|why| failures.push(why)) else { continue };
         for found in producers.iter().filter(|p| !open || p.current_txn_start_offset.is_some()) {
             view.row(vec![
                 json!(index),
@@ -241,8 +276,10 @@ async fn producers(
             ]);
         }
     }
-    view.show(format);
-    Ok(())
+    if !view.is_empty() || failures.is_empty() {
+        view.show(format);
+    }
+    join_failures(failures)
 }
 
 /// Aborts the open transaction of a transactional ID by fencing its producer with InitProducerId.
@@ -285,11 +322,9 @@ async fn abort_hanging(
     start_offset: i64,
 ) -> Result<(), String> {
     let place = format!("{topic}-{partition}");
-    let found = producers_of(cluster, &topic, Some(partition)).await?;
-    let (_, address, producers) = found
-        .into_iter()
-        .find(|(index, ..)| *index == partition)
-        .ok_or_else(|| format!("{place}: the partition does not exist"))?;
+    let found = producers_of(cluster, &topic, Some(partition)).await?.remove(&partition);
+    let (address, producers) =
+        found.ok_or_else(|| format!("{place}: the partition does not exist"))??;
     let producer = producers
         .into_iter()
         .find(|producer| producer.current_txn_start_offset == Some(start_offset))
