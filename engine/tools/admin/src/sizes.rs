@@ -21,6 +21,8 @@ pub(crate) struct Disks {
     pub(crate) is_cordoned: bool,
     /// Its online directories.
     pub(crate) dirs: Vec<DescribeLogDirsResult>,
+    /// The index in `dirs` of the directory of each current replica.
+    placement: BTreeMap<Partition, usize>,
     /// Its corrupt and offline replicas. Only Weir reports them.
     pub(crate) unreadable: BTreeSet<Partition>,
     /// The tiered partitions that it leads. Only Weir reports them.
@@ -52,8 +54,13 @@ impl Disks {
             .flat_map(|one| one.partitions.iter().map(|index| (one.topic.clone(), *index)));
         let (unreadable, mut dirs) = (corrupt.chain(offline).collect(), response.results);
         dirs.retain(|dir| dir.error_code == 0);
-        let (mut sizes, mut tiered) = (BTreeMap::new(), BTreeMap::new());
-        for topic in dirs.iter().flat_map(|dir| &dir.topics) {
+        let (mut sizes, mut tiered, mut placement) =
+            (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        for (at, topic) in dirs
+            .iter()
+            .enumerate()
+            .flat_map(|(at, dir)| dir.topics.iter().map(move |one| (at, one)))
+        {
             for partition in topic.partitions.iter().filter(|one| !one.is_future_key) {
                 let key = (topic.name.clone(), partition.partition_index);
                 let (remote_bytes, pending_bytes) =
@@ -61,6 +68,7 @@ impl Disks {
                 if remote_bytes >= 0 && pending_bytes >= 0 {
                     tiered.insert(key.clone(), Tiered { remote_bytes, pending_bytes });
                 }
+                placement.entry(key.clone()).or_insert(at);
                 *sizes.entry(key).or_default() += partition.partition_size;
             }
         }
@@ -77,9 +85,15 @@ impl Disks {
             space: figures.as_deref().map(space_of),
             is_cordoned,
             dirs,
+            placement,
             unreadable,
             tiered,
         }
+    }
+
+    /// The directory of a partition's current replica.
+    pub(crate) fn directory_of(&self, partition: &Partition) -> Option<&DescribeLogDirsResult> {
+        self.dirs.get(*self.placement.get(partition)?)
     }
 }
 

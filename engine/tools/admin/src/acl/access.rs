@@ -3,7 +3,7 @@
 use super::names::{self, OPERATIONS};
 use crate::config;
 use auth::Identity;
-use auth::acl::{ANY, Acl, Kind, Operation};
+use auth::acl::{ALLOW, ANY, ANY_NUMBER, Acl, Filter, Kind, MATCH, Operation};
 use auth::acls::Acls;
 use client::Cluster;
 use wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
@@ -81,20 +81,40 @@ fn example(acl: &Acl) -> (&str, &str, String) {
     (&acl.principal, address, name.to_owned() + if is_open { OTHER } else { "" })
 }
 
+/// The ALLOW ACLs that can apply to the same resource as a DENY, in the order of the index.
+fn overlapping(deny: &Acl, acls: &Acls) -> Vec<Acl> {
+    if !deny.is_prefix && deny.name != ANY {
+        let filter = Filter {
+            kind: deny.kind.number(),
+            pattern: MATCH,
+            name: Some(&deny.name),
+            operation: ANY_NUMBER,
+            permission: ALLOW,
+            ..Filter::default()
+        };
+        return acls.find(&filter).into_iter().map(|(_, acl)| acl).collect();
+    }
+    let covers = |wide: &Acl, other: &Acl| match wide.is_prefix {
+        true => other.name.starts_with(&wide.name),
+        false => wide.name == ANY,
+    };
+    let allows = acls.iter().map(|(_, acl)| acl).filter(|acl| acl.allows && acl.kind == deny.kind);
+    allows.filter(|allow| covers(deny, allow) || covers(allow, deny)).cloned().collect()
+}
+
 /// Returns an ALLOW that the removed DENY has overridden for some client, resource and operation.
-fn uncovered<'a>(deny: &Acl, before: &Acls, after: &'a Acls) -> Option<&'a Acl> {
+fn uncovered(deny: &Acl, before: &Acls, after: &Acls) -> Option<Acl> {
     let shares_clients = |allow: &Acl| {
         allow.principal == deny.principal
             || [&*allow.principal, &deny.principal].contains(&"User:*")
     };
-    let mut allows = after.iter().map(|(_, acl)| acl);
-    allows.find(|allow| {
-        if !allow.allows || allow.kind != deny.kind || !shares_clients(allow) {
+    overlapping(deny, after).into_iter().find(|allow| {
+        if !shares_clients(allow) {
             return false;
         }
         // The intersection of the two ACLs has, in each field, the narrower of their values.
         let pair = [example(deny), example(allow)];
-        let (alone, together) = (indexed([*allow]), indexed([deny, *allow]));
+        let (alone, together) = (indexed([allow]), indexed([deny, allow]));
         (0..8).any(|choice: usize| {
             let (principal, host) = (pair[choice & 1].0, pair[choice >> 1 & 1].1);
             let who = Identity { principal: principal.to_owned(), host: host.to_owned() };
@@ -136,7 +156,7 @@ pub(super) fn widening(
         }
         (_, Some(allow)) => format!(
             "{} then takes effect; --permission allow selects no DENY",
-            names::phrase(allow)
+            names::phrase(&allow)
         ),
         (None, _) if is_last => {
             format!("{resources} keeps no ACL, which admits every client if the brokers set {OPEN}")

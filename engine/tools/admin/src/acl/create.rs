@@ -40,6 +40,7 @@ const WILDCARDS: &str = "only a name that is exactly * is a wildcard, and a pref
 fn impossible(rule: &Rule, acls: &[Acl]) -> BTreeSet<String> {
     let mut reasons =
         BTreeSet::from_iter(auth::acl::check_can_match(&rule.principal, &rule.host).err());
+    let kinds = BTreeSet::from_iter(acls.iter().map(|acl| acl.kind));
     for acl in acls {
         // The prefix "." is not a name itself.
         let is_prefix = acl.is_prefix && TopicName::new(&format!("{}x", acl.name)).is_some();
@@ -57,7 +58,7 @@ fn impossible(rule: &Rule, acls: &[Acl]) -> BTreeSet<String> {
             };
             reasons.insert(format!("no topic can match {:?}; {remedy}", acl.name));
         }
-        if !acls.iter().any(|other| access::applies(acl.operation, other.kind)) {
+        if !kinds.iter().any(|kind| access::applies(acl.operation, *kind)) {
             let operation = names::of_operation(acl.operation);
             reasons.insert(format!(
                 "no request needs the operation {operation} on the given resources; name the \
@@ -92,13 +93,14 @@ fn doubtful(rule: &Rule, acls: &[Acl]) -> BTreeSet<String> {
         reasons
             .insert(format!("no client connects from {}; for all hosts, omit --host", rule.host));
     }
+    let applies = |kind| rule.operations.iter().any(|one| access::applies(*one, kind));
+    let has_effect = acls.iter().any(|acl| applies(acl.kind));
     for acl in acls {
         let resources = names::resources(acl);
         if acl.kind != Kind::Topic && acl.name.contains('*') && (acl.is_prefix || acl.name != ANY) {
             reasons.insert(format!("{resources} matches only ids that contain the *; {WILDCARDS}"));
         }
-        let applies = |kind| rule.operations.iter().any(|one| access::applies(*one, kind));
-        if !applies(acl.kind) && acls.iter().any(|other| applies(other.kind)) {
+        if !applies(acl.kind) && has_effect {
             reasons.insert(format!("none of the operations applies to {resources}"));
         }
     }

@@ -11,6 +11,7 @@ use self::remove::Removal;
 pub(crate) use self::selection::Resources;
 use self::selection::Selection;
 use crate::view::{Format, View};
+use auth::acl::{ANY_NUMBER, Filter};
 use clap::Subcommand;
 use client::Cluster;
 
@@ -49,9 +50,14 @@ pub(crate) async fn list(
     principal: Option<String>,
     on: Resources,
 ) -> Result<View, String> {
-    let (selection, mut found) = (Selection { principal, on, ..Default::default() }, Vec::new());
-    for filter in selection.filters() {
-        found.extend(selection::describe(cluster, &selection::applicable(filter)).await?);
+    let selection = Selection { principal, on, ..Default::default() };
+    let filters = Vec::from_iter(selection.filters().into_iter().map(selection::applicable));
+    if let [filter] = &filters[..] {
+        return Ok(names::view(&selection::describe(cluster, filter).await?));
     }
-    Ok(names::view(&found))
+    // DescribeAcls takes one filter, so one request reads the ACLs of all resources.
+    let all = Filter { kind: ANY_NUMBER, pattern: ANY_NUMBER, name: None, ..filters[0].clone() };
+    let known = access::indexed(&selection::describe(cluster, &all).await?);
+    let found = filters.iter().flat_map(|filter| known.find(filter)).map(|(_, acl)| acl);
+    Ok(names::view(&Vec::from_iter(found)))
 }

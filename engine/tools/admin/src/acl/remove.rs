@@ -8,9 +8,11 @@ use crate::failures::{format_error, join_failures, report};
 use crate::node_access;
 use crate::view::{Format, print_line, remark};
 use auth::acl::{ANY_NUMBER, Acl, Filter, Kind, Operation};
+use auth::acls::Acls;
 use clap::Args;
 use client::Cluster;
 use model::ErrorCode;
+use std::collections::BTreeSet;
 use wire::messages::{DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse};
 
 #[derive(Args, Clone, Debug)]
@@ -48,11 +50,15 @@ pub(super) async fn run(
             Vec::new()
         }
     };
+    let before = access::indexed(&known);
+    let selected =
+        BTreeSet::from_iter(filters.iter().flat_map(|one| before.find(one)).map(|(_, acl)| acl));
     let (matched, kept): (Vec<Acl>, Vec<Acl>) =
-        known.into_iter().partition(|acl| filters.iter().any(|filter| filter.matches(acl)));
-    risks.extend(risks_of(cluster, selection, &matched, &kept).await);
-    let unmatched = filters.iter().filter(|one| !matched.iter().any(|acl| one.matches(acl)));
-    risks.extend(unmatched.filter_map(|filter| missed_target(filter, &kept)));
+        known.into_iter().partition(|acl| selected.contains(acl));
+    let after = access::indexed(&kept);
+    risks.extend(risks_of(cluster, selection, &matched, (&before, &after)).await);
+    let unmatched = filters.iter().filter(|one| before.find(one).is_empty());
+    risks.extend(unmatched.filter_map(|filter| missed_target(filter, &after)));
     if removal.dry_run {
         names::view(&matched).show(format);
     }
@@ -62,10 +68,11 @@ pub(super) async fn run(
         return Ok(());
     }
     let removed = delete(cluster, &filters).await?;
-    for acl in removed.iter().filter(|acl| !matched.contains(acl)) {
+    for acl in removed.iter().filter(|acl| !selected.contains(acl)) {
         remark(&format!("the command removed {}", names::phrase(acl)));
     }
-    for filter in filters.iter().filter(|one| !removed.iter().any(|acl| one.matches(acl))) {
+    let gone = access::indexed(&removed);
+    for filter in filters.iter().filter(|one| gone.find(one).is_empty()) {
         remark(&format!("{}; see `weir acl list`", no_match(filter)));
     }
     print_line(&format!("{} ACLs removed", removed.len()));
@@ -78,16 +85,15 @@ async fn risks_of(
     cluster: &mut Cluster,
     selection: &Selection,
     matched: &[Acl],
-    kept: &[Acl],
+    (before, after): (&Acls, &Acls),
 ) -> Vec<String> {
     let mut risks = Vec::new();
     if matched.is_empty() {
         return risks;
     }
-    let (before, after) = (access::indexed(matched.iter().chain(kept)), access::indexed(kept));
     let allows_if_no_acl = access::allows_if_no_acl(cluster).await;
     for acl in matched {
-        match access::widening(acl, &before, &after, allows_if_no_acl) {
+        match access::widening(acl, before, after, allows_if_no_acl) {
             Some(risk) => risks.push(risk),
             None if acl.allows || selection.permission == Some(Permission::Deny) => {}
             None => remark(&format!(
@@ -98,13 +104,13 @@ async fn risks_of(
     }
     if matched.iter().any(|acl| acl.kind == Kind::Cluster) {
         let allowing = matched.iter().filter(|acl| acl.allows);
-        risks.extend(node_access::of_acls(cluster, (&before, &after), allowing).await);
+        risks.extend(node_access::of_acls(cluster, (before, after), allowing).await);
     }
     risks
 }
 
 /// The risk of a filter without a match: access stays that the operator probably means to remove.
-fn missed_target(filter: &Filter<'_>, kept: &[Acl]) -> Option<String> {
+fn missed_target(filter: &Filter<'_>, kept: &Acls) -> Option<String> {
     if filter.principal.is_some_and(|principal| !principal.contains(':')) {
         return Some(format!("{}; write the principal as User:NAME", no_match(filter)));
     }
@@ -116,13 +122,13 @@ fn missed_target(filter: &Filter<'_>, kept: &[Acl]) -> Option<String> {
             acl.principal == one || acl.principal == "User:*" && filter.name.is_some()
         })
     };
-    let is_similar = |acl: &&Acl| {
-        wider.matches(acl)
-            && is_of_principal(acl)
+    let is_similar = |acl: &Acl| {
+        is_of_principal(acl)
             && [ANY_NUMBER, acl.operation.number()].contains(&filter.operation)
                 | (acl.operation == Operation::All)
     };
-    let similar = names::phrase(kept.iter().find(is_similar)?);
+    let similar =
+        names::phrase(&kept.find(&wider).into_iter().map(|(_, acl)| acl).find(is_similar)?);
     let none = no_match(filter);
     Some(format!("{none}; {similar} stays, because a filter matches only the same values"))
 }

@@ -10,6 +10,7 @@ use clap::Args;
 use client::Cluster;
 use runtime::clock;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use wire::messages::{
@@ -185,10 +186,11 @@ impl Move {
         let all = from.iter().flat_map(|dir| replicas_in(dir, false));
         let mut chosen: Vec<_> = all.map(|(topic, one)| (topic, one.partition_index)).collect();
         if let Some(topic) = &self.topic {
-            let is_meant = |index| self.partitions.is_empty() || self.partitions.contains(&index);
+            let meant = BTreeSet::from_iter(self.partitions.iter().copied());
+            let is_meant = |index| meant.is_empty() || meant.contains(&index);
             chosen.retain(|(name, index)| name == topic && is_meant(*index));
-            let lacks = |index: &i32| !chosen.contains(&(topic, *index));
-            if chosen.is_empty() || self.partitions.iter().any(lacks) {
+            let present = BTreeSet::from_iter(chosen.iter().map(|(_, index)| *index));
+            if chosen.is_empty() || !meant.is_subset(&present) {
                 return Err(format!("broker {} has no matching partition of {topic}", self.broker));
             }
         }

@@ -12,7 +12,7 @@ use client::Cluster;
 use runtime::clock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use wire::messages::{DescribeClusterBroker, DescribeLogDirsResult, MetadataPartition};
+use wire::messages::{DescribeClusterBroker, MetadataPartition};
 
 /// The state of a cluster at one moment.
 #[derive(Default)]
@@ -35,12 +35,6 @@ pub(super) struct FutureReplica<'o> {
     pub(super) broker: i32,
     pub(super) to: &'o str,
     pub(super) copied: i64,
-}
-
-fn holds(dir: &DescribeLogDirsResult, (topic, index): &Partition) -> bool {
-    let mut all =
-        dir.topics.iter().filter(|one| one.name == *topic).flat_map(|one| &one.partitions);
-    all.any(|one| one.partition_index == *index && !one.is_future_key)
 }
 
 impl Observation {
@@ -95,14 +89,13 @@ impl Observation {
 
     /// The log directory of a replica.
     pub(super) fn directory_of(&self, broker: i32, id: &Partition) -> Option<&str> {
-        let holds = |dir: &&DescribeLogDirsResult| holds(dir, id);
-        self.disks.get(&broker)?.dirs.iter().find(holds).map(|dir| &*dir.log_dir)
+        self.disks.get(&broker)?.directory_of(id).map(|dir| &*dir.log_dir)
     }
 
     /// Whether a replica is in a log directory that rejects writes.
     pub(super) fn is_on_full_disk(&self, broker: i32, id: &Partition) -> bool {
-        let mut dirs = self.disks.get(&broker).into_iter().flat_map(|disks| &disks.dirs);
-        dirs.any(|dir| (dir.is_full || dir.usable_bytes == 0) && holds(dir, id))
+        let dir = self.disks.get(&broker).and_then(|disks| disks.directory_of(id));
+        dir.is_some_and(|dir| dir.is_full || dir.usable_bytes == 0)
     }
 
     pub(super) fn size_on(&self, broker: i32, id: &Partition) -> Option<i64> {
