@@ -3,7 +3,11 @@
 use clap::ValueEnum;
 use model::text::{is_unprintable, printable};
 use serde_json::{Map, Value};
+use std::borrow::Cow;
 use std::io::Write;
+
+/// The number of spaces between two columns.
+const COLUMN_GAP: usize = 2;
 
 /// How an answer is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -37,35 +41,39 @@ impl View {
 
     /// Returns the rows as an array of JSON objects.
     pub(crate) fn json(&self) -> Value {
-        let key = |column: &str| column.to_lowercase().replace('-', "_");
+        let key = |column: &&str| column.to_lowercase().replace('-', "_");
+        let keys = Vec::from_iter(self.columns.iter().map(key));
         let object = |row: &Vec<Value>| {
-            let pairs = self.columns.iter().zip(row).map(|(c, v)| (key(c), v.clone()));
-            Value::Object(pairs.collect::<Map<_, _>>())
+            Value::Object(keys.iter().cloned().zip(row.iter().cloned()).collect::<Map<_, _>>())
         };
         Value::Array(self.rows.iter().map(object).collect())
     }
 
     /// Formats the rows as a table with aligned columns. Numeric columns are right-aligned.
     pub fn table(&self) -> String {
-        let shown: Vec<Vec<String>> =
-            self.rows.iter().map(|row| row.iter().map(plain).collect()).collect();
-        let width = |at: usize| {
-            let cells = shown.iter().map(|row| row[at].chars().count());
-            cells.chain([self.columns[at].len()]).max().unwrap_or(0)
-        };
-        let is_number = |at: usize| {
-            !self.rows.is_empty()
-                && self.rows.iter().all(|row| row[at].is_number() || row[at].is_null())
-        };
-        let line = |cells: &[String]| {
-            let padded = cells.iter().enumerate().map(|(at, cell)| {
-                let width = width(at);
-                if is_number(at) { format!("{cell:>width$}") } else { format!("{cell:<width$}") }
-            });
-            padded.collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
-        };
-        let head: Vec<String> = self.columns.iter().map(|column| (*column).to_owned()).collect();
-        std::iter::once(line(&head)).chain(shown.iter().map(|row| line(row))).collect()
+        let head = self.columns.iter().map(|column| Cow::Borrowed(*column));
+        let cells = Vec::from_iter(head.chain(self.rows.iter().flatten().map(plain)));
+        let lines = cells.chunks(self.columns.len().max(1));
+        let layout = Vec::from_iter((0..self.columns.len()).map(|at| {
+            let width = lines.clone().map(|line| line[at].chars().count()).max().unwrap_or(0);
+            let is_number = |row: &Vec<Value>| row[at].is_number() || row[at].is_null();
+            (width, !self.rows.is_empty() && self.rows.iter().all(is_number))
+        }));
+        let mut table = String::new();
+        for line in lines {
+            // Spaces are written only before a cell, so that one wide last cell pads no other line.
+            let (start, mut spaces) = (table.len(), 0);
+            for (cell, &(width, is_number)) in line.iter().zip(&layout) {
+                let padding = width - cell.chars().count();
+                let (before, after) = if is_number { (padding, 0) } else { (0, padding) };
+                table.extend(std::iter::repeat_n(' ', spaces + before));
+                table.push_str(cell);
+                spaces = after + COLUMN_GAP;
+            }
+            table.truncate(start + table[start..].trim_end().len());
+            table.push('\n');
+        }
+        table
     }
 
     pub(crate) fn show(&self, format: Format) {
@@ -76,12 +84,12 @@ impl View {
     }
 }
 
-fn plain(value: &Value) -> String {
+fn plain(value: &Value) -> Cow<'_, str> {
     match value {
-        Value::Null => "-".to_owned(),
-        Value::String(text) => printable(text).into_owned(),
-        Value::Array(items) => items.iter().map(plain).collect::<Vec<_>>().join(","),
-        other => printable(&other.to_string()).into_owned(),
+        Value::Null => "-".into(),
+        Value::String(text) => printable(text),
+        Value::Array(items) => items.iter().map(plain).collect::<Vec<_>>().join(",").into(),
+        other => printable(&other.to_string()).into_owned().into(),
     }
 }
 
@@ -112,16 +120,25 @@ pub(crate) fn print_json_text(json: &str) {
 }
 
 /// Escapes the control characters that JSON allows in strings. The parsed value is unchanged.
-pub(crate) fn printable_json(json: &str) -> String {
+pub(crate) fn printable_json(json: &str) -> Cow<'_, str> {
+    if json.bytes().all(|byte| matches!(byte, b' '..=b'~' | b'\n')) {
+        return Cow::Borrowed(json);
+    }
     let mut escaped = String::with_capacity(json.len());
     for character in json.chars() {
         if character != '\n' && is_unprintable(character) {
-            escaped += &format!("\\u{:04x}", u32::from(character));
+            escaped.extend(json_escape(character).map(char::from));
         } else {
             escaped.push(character);
         }
     }
-    escaped
+    Cow::Owned(escaped)
+}
+
+/// The form `\u009b` of an unprintable character. None of them needs more digits.
+pub(crate) fn json_escape(character: char) -> [u8; 6] {
+    let digit = |shift: u32| b"0123456789abcdef"[(u32::from(character) >> shift & 15) as usize];
+    [b'\\', b'u', digit(12), digit(8), digit(4), digit(0)]
 }
 
 #[cfg(test)]
@@ -134,9 +151,18 @@ mod tests {
         let mut view = View::new(&["GROUP"]);
         view.row(vec![json!("a\nb\u{9b}")]);
         assert_eq!(view.table(), "GROUP\na\\nb\\u{9b}\n");
-        let json = printable_json(&view.json().to_string());
+        let json = printable_json(&view.json().to_string()).into_owned();
         assert!(json.is_ascii());
         assert_eq!(serde_json::from_str::<Value>(&json).unwrap(), view.json());
+    }
+
+    /// Quadratic work would take hours here, and a format string cannot pad to this width.
+    #[test]
+    fn long_table_with_a_very_wide_last_cell_has_the_size_of_its_cells() {
+        let mut view = View::new(&["ID", "PARTITIONS"]);
+        view.row(vec![json!(0), json!("x".repeat(1 << 20))]);
+        (0..100_000).for_each(|_| view.row(vec![json!(1), json!("")]));
+        assert_eq!(view.table().len(), "ID  PARTITIONS\n 0  \n".len() + (1 << 20) + 100_000 * 3);
     }
 
     #[test]
