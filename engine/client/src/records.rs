@@ -96,12 +96,15 @@ pub(crate) fn decode(
                 outcome.map(|is_committed| TransactionEvent::End { producer_id, is_committed }),
             );
         } else if !(batch.is_transactional() && aborting.contains(&producer_id)) {
-            match records_of(batch, next, &mut scratch, budget) {
-                Ok((decoded, first_left_out)) => {
-                    records.extend(decoded);
+            let complete = records.len();
+            match add_records(&mut records, batch, next, &mut scratch, budget) {
+                Ok(first_left_out) => {
                     last = first_left_out.map_or(last, |offset| offset.saturating_sub(1));
                 }
-                Err(_) if next > offset => break,
+                Err(_) if next > offset => {
+                    records.truncate(complete);
+                    break;
+                }
                 Err(error) => return Err(error),
             }
             if batch.is_transactional() {
@@ -127,26 +130,28 @@ fn split_checked(bytes: &[u8]) -> Result<(RecordBatch<'_>, &[u8]), BatchError> {
     if batch.crc_matches() { Ok((batch, rest)) } else { Err(BatchError::Crc) }
 }
 
-/// The records from `offset` on, and the offset of the first one for which no budget was left.
-fn records_of(
+/// Adds the records from `offset` on. Returns the offset of the first one for which no budget was left.
+fn add_records(
+    records: &mut Vec<ConsumedRecord>,
     batch: RecordBatch<'_>,
     offset: i64,
     scratch: &mut Vec<u8>,
     budget: &mut usize,
-) -> Result<(Vec<ConsumedRecord>, Option<i64>), BatchError> {
+) -> Result<Option<i64>, BatchError> {
     scratch.clear();
     if batch.record_count() == 0 {
-        return Ok((Vec::new(), None));
+        return Ok(None);
     }
-    let mut records = Vec::new();
+    let (base_offset, is_log_append_time) = (batch.base_offset().0, batch.is_log_append_time());
+    let (base_timestamp, max_timestamp) = (batch.base_timestamp(), batch.max_timestamp());
     for record in batch.records(scratch)? {
         let record = record?;
-        let own_offset = batch.base_offset().0.saturating_add(i64::from(record.offset_delta));
+        let own_offset = base_offset.saturating_add(i64::from(record.offset_delta));
         if own_offset < offset {
             continue;
         }
         if *budget == 0 {
-            return Ok((records, Some(own_offset)));
+            return Ok(Some(own_offset));
         }
         let mut headers = Vec::new();
         for header in record.headers() {
@@ -158,11 +163,11 @@ fn records_of(
         }
         let record = ConsumedRecord {
             offset: own_offset,
-            timestamp_ms: match batch.is_log_append_time() {
-                true => batch.max_timestamp(),
-                false => batch.base_timestamp().saturating_add(record.timestamp_delta),
+            timestamp_ms: match is_log_append_time {
+                true => max_timestamp,
+                false => base_timestamp.saturating_add(record.timestamp_delta),
             },
-            is_log_append_time: batch.is_log_append_time(),
+            is_log_append_time,
             key: record.key.map(<[u8]>::to_vec),
             value: record.value.map(<[u8]>::to_vec),
             headers,
@@ -170,7 +175,7 @@ fn records_of(
         *budget = budget.saturating_sub(record.memory_bytes());
         records.push(record);
     }
-    Ok((records, None))
+    Ok(None)
 }
 
 #[cfg(test)]

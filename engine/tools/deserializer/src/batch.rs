@@ -38,6 +38,15 @@ impl<'a> TopicDecoder<'a> {
         Self { registry, subjects, deserializers }
     }
 
+    /// Whether it leaves every key and value as bytes, so that the caller need not pass them.
+    #[must_use]
+    pub fn keeps_bytes(&self) -> bool {
+        self.deserializers.iter().all(|deserializer| match deserializer {
+            Deserializer::Auto => self.registry.is_none(),
+            other => *other == Deserializer::Bytes,
+        })
+    }
+
     /// Deserializes the key and value of the first record, and of as many further records as take
     /// little time and memory. The caller passes the remaining records again.
     pub async fn decode_some<'r>(

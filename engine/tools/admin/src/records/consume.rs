@@ -196,9 +196,12 @@ impl Consumer {
         let decoder = TopicDecoder::new(registry.as_deref(), topic, deserializers);
         let before_end = fetched.records.partition_point(|record| record.offset < end);
         let records = &fetched.records[..self.remaining.min(before_end as u64) as usize];
+        let (keeps_bytes, mut decoded) = (decoder.keeps_bytes(), DecodedRecord::default());
         for (at, record) in records.iter().enumerate() {
-            let decoded = ahead.next(&decoder, records[at..].iter()).await;
-            self.report_failures((topic, partition), record, &decoded);
+            if !keeps_bytes {
+                decoded = ahead.next(&decoder, records[at..].iter()).await;
+                self.report_failures((topic, partition), record, &decoded);
+            }
             self.layout.put_record(&mut out, (topic, partition), record, &decoded);
             self.remaining -= 1;
             let after = record.offset.saturating_add(1);

@@ -64,9 +64,10 @@ impl ReadAhead {
 impl DecodedRecord {
     /// The key and the value as text shows them: JSON if they were deserialized, else their bytes.
     pub(crate) fn shown<'a>(&'a self, record: &'a ConsumedRecord) -> [Option<&'a [u8]>; 2] {
-        [(&self.key, &record.key), (&self.value, &record.value)].map(|pair| match pair {
-            (Some(Ok(decoded)), _) => Some(decoded.json.as_bytes()),
-            (_, bytes) => bytes.as_deref(),
-        })
+        let shown = |outcome: &'a Outcome, bytes: &'a Option<Vec<u8>>| match outcome {
+            Some(Ok(decoded)) => Some(decoded.json.as_bytes()),
+            _ => bytes.as_deref(),
+        };
+        [shown(&self.key, &record.key), shown(&self.value, &record.value)]
     }
 }

@@ -2,7 +2,7 @@
 
 use super::decoding::DecodedRecord;
 use super::flags::{ConsumeFlags, Field};
-use super::json;
+use super::json_output::{self, put_number};
 use super::template::{Part, Template};
 use crate::view::Format;
 use client::ConsumedRecord;
@@ -36,25 +36,22 @@ impl Layout {
         decoded: &DecodedRecord,
     ) {
         let Some(template) = &self.template else {
-            out.extend_from_slice(json::encode(topic, partition, record, decoded).as_bytes());
-            out.push(b'\n');
-            return;
+            return json_output::put_record(out, (topic, partition), record, decoded);
         };
         let [key, value] = decoded.shown(record);
-        let number = |out: &mut Vec<u8>, number: i64| out.extend(number.to_string().bytes());
         let length = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len() as i64);
         for part in &template.0 {
             match part {
                 Part::Literal(bytes) => out.extend_from_slice(bytes),
                 Part::Topic => self.put(out, Some(topic.as_bytes())),
-                Part::Partition => number(out, partition.into()),
-                Part::Offset => number(out, record.offset),
-                Part::Timestamp => number(out, record.timestamp_ms),
+                Part::Partition => put_number(out, partition.into()),
+                Part::Offset => put_number(out, record.offset),
+                Part::Timestamp => put_number(out, record.timestamp_ms),
                 Part::Key => self.put(out, key),
-                Part::KeyLength => number(out, length(key)),
+                Part::KeyLength => put_number(out, length(key)),
                 Part::Value => self.put(out, value),
-                Part::ValueLength => number(out, length(value)),
-                Part::HeaderCount => number(out, record.headers.len() as i64),
+                Part::ValueLength => put_number(out, length(value)),
+                Part::HeaderCount => put_number(out, record.headers.len() as i64),
                 Part::Headers => {
                     for (index, (key, value)) in record.headers.iter().enumerate() {
                         out.extend((index > 0).then_some(b','));

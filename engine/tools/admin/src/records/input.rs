@@ -54,13 +54,15 @@ impl Input {
 
     /// Starts to read. The channel closes at the end of the input.
     pub(super) fn read(&self, flags: &ProduceFlags) -> Result<Receiver<Chunk>, String> {
-        start(self.name.clone(), self.duplicate()?, flags)
+        start(self.name.clone(), self.duplicate()?, flags, |_| true)
     }
 
-    /// As `read`, without consuming the input. Only a regular file allows that.
+    /// As `read`, for the lines of JSON that can have a timestamp, and without consuming the input.
+    /// Only a regular file allows that.
     pub(super) fn preview(&self, flags: &ProduceFlags) -> Result<Option<Receiver<Chunk>>, String> {
         let Some(position) = self.start else { return Ok(None) };
-        start(self.name.clone(), Preview { file: self.duplicate()?, position }, flags).map(Some)
+        let source = Preview { file: self.duplicate()?, position };
+        start(self.name.clone(), source, flags, json::may_have_timestamp).map(Some)
     }
 
     fn duplicate(&self) -> Result<File, String> {
@@ -84,12 +86,13 @@ fn start(
     name: String,
     source: impl Read + Send + 'static,
     flags: &ProduceFlags,
+    is_wanted: fn(&[u8]) -> bool,
 ) -> Result<Receiver<Chunk>, String> {
     let (sender, receiver) = sync_channel(CHUNKS_QUEUED_MAX);
     let flags = flags.clone();
     let read = move || {
         let mut lines = Vec::new();
-        let result = read_all(source, &flags, &mut lines, &sender);
+        let result = read_all(source, &flags, is_wanted, &mut lines, &sender);
         let _ = sender.send(Ok(lines));
         if let Err(why) = result {
             let _ = sender.send(Err(format!("cannot read {name}: {why}")));
@@ -102,6 +105,7 @@ fn start(
 fn read_all(
     source: impl Read + 'static,
     flags: &ProduceFlags,
+    is_wanted: fn(&[u8]) -> bool,
     lines: &mut Vec<Line>,
     sender: &SyncSender<Chunk>,
 ) -> Result<(), String> {
@@ -128,7 +132,7 @@ fn read_all(
             line = text_file::unmarked(&line)?.into_owned();
         }
         let is_blank_json = flags.format == Format::Json && line.trim_ascii().is_empty();
-        if !(is_blank_json || is_last && line.is_empty()) {
+        if !(is_blank_json || is_last && line.is_empty()) && is_wanted(&line) {
             lines.push((number, parse(&line, flags)));
         }
         let may_block = !source.buffer().contains(&b'\n');

@@ -4,7 +4,7 @@ use super::commands::{command, quoted};
 use super::preview::preview;
 use super::topics;
 use crate::records::decoding::{DecodedRecord, ReadAhead};
-use crate::records::json::encode;
+use crate::records::json_output;
 use crate::records::open_transactions::{MARKER_GRACE, OpenTransactions};
 use crate::records::topic_lookup::partition_count;
 use crate::ui::cursor::Cursor;
@@ -152,13 +152,18 @@ pub(super) async fn export(console: &Console, request: &Request) -> Result<Respo
         ("Weir-Records", merged.records.len().to_string()),
         ("Weir-Stopped", stopped.name().to_owned()),
     ];
-    let mut slice = Slice::begin();
+    let (mut slice, mut lines) = (Slice::begin(), Vec::new());
     // An export has the raw bytes, whose size the scan has bounded.
     for (partition, record) in merged.records {
         slice.yield_if_over().await;
-        let line = encode(&query.topic, partition, &record, &DecodedRecord::default());
-        let _ = writeln!(response.body, "{line}");
+        json_output::put_record(
+            &mut lines,
+            (&query.topic, partition),
+            &record,
+            &DecodedRecord::default(),
+        );
     }
+    response.body = String::from_utf8(lines).expect("JSON is UTF-8");
     Ok(response)
 }
 
