@@ -1,6 +1,6 @@
 //! The partition assignors that a member runs when it leads a classic consumer group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Kafka's names of the supported assignors, in order of preference.
 pub(crate) const ASSIGNORS: [&str; 2] = ["range", ROUND_ROBIN];
@@ -17,6 +17,7 @@ pub(crate) fn assign(
     partition_counts: &BTreeMap<String, usize>,
 ) -> Vec<Assignment> {
     let mut assignments = vec![Assignment::new(); subscriptions.len()];
+    let subscriptions = Vec::from_iter(subscriptions.iter().map(BTreeSet::from_iter));
     let mut turn = 0;
     for (topic, &count) in partition_counts {
         let subscribers: Vec<usize> =

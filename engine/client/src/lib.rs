@@ -56,6 +56,7 @@ pub use overrides::Overrides;
 pub use partitioner::partition_of_key;
 pub use reader::{OffsetSpec, PartitionRecords, ReadOptions, TopicReader};
 pub use records::{ConsumedRecord, Header, TransactionEvent};
+pub use routes::PartitionKey;
 pub use runtime::timer::within;
 pub use settings::{CommandConfig, Security, Settings};
 pub use snapshots::{Fetcher, fetch_snapshot};

@@ -102,7 +102,8 @@ impl GroupMember {
             ErrorKind::Malformed
                 .with(format!("group {}: the assignment is malformed", self.membership.group_id))
         })?;
-        assigned.retain(|topic, partitions| self.topics.contains(topic) && !partitions.is_empty());
+        let subscribed = BTreeSet::from_iter(&self.topics);
+        assigned.retain(|topic, partitions| subscribed.contains(topic) && !partitions.is_empty());
         Ok(Some(assigned))
     }
 
@@ -137,20 +138,20 @@ impl GroupMember {
         Ok(())
     }
 
-    /// The committed offsets of these partitions. Partitions without one are omitted.
+    /// The committed offsets of these partitions, by topic. Partitions without one are omitted.
     ///
     /// # Errors
     /// As `join`.
     pub async fn committed(
         &mut self,
-        topic: &str,
-        partitions: &[i32],
-    ) -> Result<BTreeMap<i32, i64>, ClientError> {
-        let topics = Some(vec![OffsetFetchTopic {
-            name: topic.to_owned(),
-            partition_indexes: partitions.to_vec(),
+        partitions: &BTreeMap<String, Vec<i32>>,
+    ) -> Result<BTreeMap<(String, i32), i64>, ClientError> {
+        let topic = |(name, indexes): (&String, &Vec<i32>)| OffsetFetchTopic {
+            name: name.clone(),
+            partition_indexes: indexes.clone(),
             ..Default::default()
-        }]);
+        };
+        let topics = Some(Vec::from_iter(partitions.iter().map(topic)));
         let group_id = self.membership.group_id.clone();
         let group = OffsetFetchGroup {
             group_id: group_id.clone(),
@@ -161,11 +162,16 @@ impl GroupMember {
             OffsetFetchRequest { group_id, topics, groups: vec![group], require_stable: true };
         let results = |response: &OffsetFetchResponse| -> Vec<_> {
             let topics = response.groups.iter().flat_map(|group| &group.topics);
-            topics.chain(&response.topics).flat_map(|topic| topic.partitions.clone()).collect()
+            let topics = topics.chain(&response.topics);
+            topics
+                .flat_map(|topic| {
+                    topic.partitions.iter().map(|one| (topic.name.clone(), one.clone()))
+                })
+                .collect()
         };
         let error_of = |response: &OffsetFetchResponse| {
             let groups = response.groups.iter().map(|group| group.error_code);
-            let partitions = results(response).into_iter().map(|result| result.error_code);
+            let partitions = results(response).into_iter().map(|(_, result)| result.error_code);
             first_error(groups.chain([response.error_code]).chain(partitions))
         };
         let (response, error) = self.call(&request, error_of).await?;
@@ -173,7 +179,9 @@ impl GroupMember {
             return Err(self.failure(error));
         }
         let results = results(&response).into_iter();
-        Ok(results.filter_map(|one| Some((one.partition_index, one.committed_offset?))).collect())
+        Ok(results
+            .filter_map(|(topic, one)| Some(((topic, one.partition_index), one.committed_offset?)))
+            .collect())
     }
 
     /// Commits offsets, by topic. Returns false if a rebalance has taken the partitions from this member.

@@ -1,13 +1,13 @@
-//! Reads partitions of one topic from any Kafka cluster, without a consumer group.
+//! Reads partitions of one or several topics from any Kafka cluster, without a consumer group.
 //!
 //! Open a [`TopicReader`], find offsets with `offsets`, `seek` each partition, then call `poll`.
 
 use crate::connection::Connection;
 use crate::error::{ClientError, ErrorKind};
 use crate::records::{ConsumedRecord, DECODED_BYTES_MAX, TransactionEvent, decode};
-use crate::routes::{BACKOFF, Routes};
+use crate::routes::{BACKOFF, PartitionKey, Routes};
 use crate::settings::Settings;
-use model::{ErrorCode, TopicId};
+use model::{ErrorCode, TopicRef};
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
@@ -63,9 +63,9 @@ pub enum OffsetSpec {
 
 /// The result of one fetch for one partition.
 #[derive(Clone, Debug)]
-pub struct PartitionRecords {
-    /// The partition index.
-    pub partition: i32,
+pub struct PartitionRecords<P = i32> {
+    /// The partition.
+    pub partition: P,
     /// The records in offset order. Control records and aborted records are left out.
     pub records: Vec<ConsumedRecord>,
     /// The transactional batches and the markers up to `next_offset`, in offset order.
@@ -88,19 +88,19 @@ struct Position {
 /// The connection, the version of the request and the body of the response.
 type FetchOutcome = Result<(Connection, i16, SharedBytes), ClientError>;
 
-struct InFlight {
-    offsets: BTreeMap<i32, i64>,
+struct InFlight<P> {
+    offsets: BTreeMap<P, i64>,
     response: Pin<Box<dyn Future<Output = FetchOutcome>>>,
 }
 
 /// A reader with at most one fetch in flight for each leader, so that an idle or slow broker does
 /// not delay the others. It follows leader changes, and retries transient failures until
 /// [`Settings::timeout`] has passed. Every method may be cancelled without losing records.
-pub struct TopicReader {
-    routes: Routes,
+pub struct TopicReader<P = i32> {
+    routes: Routes<P>,
     options: ReadOptions,
-    positions: BTreeMap<i32, Position>,
-    in_flight: BTreeMap<String, InFlight>,
+    positions: BTreeMap<P, Position>,
+    in_flight: BTreeMap<String, InFlight<P>>,
     /// Rotates the order of partitions and brokers, so that a large backlog starves no partition.
     turn: usize,
 }
@@ -116,14 +116,40 @@ impl TopicReader {
         topic: &str,
         options: ReadOptions,
     ) -> Result<Self, ClientError> {
-        let routes = Routes::open(bootstrap, settings, topic).await?;
+        Self::open_topics(bootstrap, settings, &[topic.to_owned()], options).await
+    }
+}
+
+impl TopicReader<(usize, i32)> {
+    /// As `open`, for distinct topics that share the requests and the connections.
+    ///
+    /// # Errors
+    /// As `open`.
+    pub async fn open_all(
+        bootstrap: &str,
+        settings: &Settings,
+        topics: &[String],
+        options: ReadOptions,
+    ) -> Result<Self, ClientError> {
+        Self::open_topics(bootstrap, settings, topics, options).await
+    }
+}
+
+impl<P: PartitionKey> TopicReader<P> {
+    async fn open_topics(
+        bootstrap: &str,
+        settings: &Settings,
+        topics: &[String],
+        options: ReadOptions,
+    ) -> Result<Self, ClientError> {
+        let routes = Routes::open(bootstrap, settings, topics).await?;
         let (positions, in_flight) = (BTreeMap::new(), BTreeMap::new());
         Ok(Self { routes, options, positions, in_flight, turn: 0 })
     }
 
-    /// All partitions of the topic, as of the last metadata.
+    /// All partitions of the topics, as of the last metadata.
     #[must_use]
-    pub fn partitions(&self) -> Vec<i32> {
+    pub fn partitions(&self) -> Vec<P> {
         self.routes.partitions()
     }
 
@@ -142,19 +168,19 @@ impl TopicReader {
     }
 
     /// Assigns a partition, or moves its position.
-    pub fn seek(&mut self, partition: i32, offset: i64) {
+    pub fn seek(&mut self, partition: P, offset: i64) {
         let position = Position { offset, failing_since: None, last_failure: None };
         self.positions.insert(partition, position);
     }
 
     /// Stops reading a partition.
-    pub fn unassign(&mut self, partition: i32) {
+    pub fn unassign(&mut self, partition: P) {
         self.positions.remove(&partition);
     }
 
     /// The assigned partitions and the next offset of each.
     #[must_use]
-    pub fn positions(&self) -> BTreeMap<i32, i64> {
+    pub fn positions(&self) -> BTreeMap<P, i64> {
         self.positions.iter().map(|(partition, position)| (*partition, position.offset)).collect()
     }
 
@@ -164,9 +190,9 @@ impl TopicReader {
     /// A partition does not exist, access is denied, or a leader is unavailable until the timeout.
     pub async fn offsets(
         &mut self,
-        partitions: &[i32],
+        partitions: &[P],
         spec: OffsetSpec,
-    ) -> Result<BTreeMap<i32, i64>, ClientError> {
+    ) -> Result<BTreeMap<P, i64>, ClientError> {
         self.offsets_with(partitions, spec, self.options.read_committed).await
     }
 
@@ -176,10 +202,10 @@ impl TopicReader {
     /// As `offsets`.
     pub async fn offsets_with(
         &mut self,
-        partitions: &[i32],
+        partitions: &[P],
         spec: OffsetSpec,
         read_committed: bool,
-    ) -> Result<BTreeMap<i32, i64>, ClientError> {
+    ) -> Result<BTreeMap<P, i64>, ClientError> {
         partitions.iter().try_for_each(|partition| self.routes.check(*partition))?;
         let time = match spec {
             OffsetSpec::Earliest => {
@@ -203,21 +229,21 @@ impl TopicReader {
     /// As `offsets`.
     pub async fn high_watermarks(
         &mut self,
-        partitions: &[i32],
-    ) -> Result<BTreeMap<i32, i64>, ClientError> {
+        partitions: &[P],
+    ) -> Result<BTreeMap<P, i64>, ClientError> {
         self.offsets_with(partitions, OffsetSpec::Latest, false).await
     }
 
     async fn list_offsets(
         &mut self,
-        partitions: &[i32],
+        partitions: &[P],
         timestamp: i64,
         read_committed: bool,
-    ) -> Result<BTreeMap<i32, i64>, ClientError> {
+    ) -> Result<BTreeMap<P, i64>, ClientError> {
         let timeout = self.routes.settings.timeout();
         let (mut found, mut deadline) = (BTreeMap::new(), None);
         loop {
-            let mut by_leader: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+            let mut by_leader: BTreeMap<String, Vec<P>> = BTreeMap::new();
             let mut failure = None;
             for &partition in partitions.iter().filter(|index| !found.contains_key(*index)) {
                 match self.routes.leader(partition) {
@@ -250,23 +276,23 @@ impl TopicReader {
     async fn list_at(
         &mut self,
         leader: String,
-        partitions: &[i32],
+        partitions: &[P],
         timestamp: i64,
         read_committed: bool,
-        found: &mut BTreeMap<i32, i64>,
+        found: &mut BTreeMap<P, i64>,
     ) -> Result<Option<ClientError>, ClientError> {
-        let wanted = |&partition_index: &i32| ListOffsetsPartition {
-            partition_index,
+        let wanted = |partition: &P| ListOffsetsPartition {
+            partition_index: partition.parts().1,
             timestamp,
             ..Default::default()
         };
-        let name = self.routes.topic.clone();
+        let topics = partitions.chunk_by(|a, b| a.parts().0 == b.parts().0).map(|of_topic| {
+            let name = self.routes.topics[of_topic[0].parts().0].clone();
+            ListOffsetsTopic { name, partitions: of_topic.iter().map(wanted).collect() }
+        });
         let request = ListOffsetsRequest {
             isolation_level: i8::from(read_committed),
-            topics: vec![ListOffsetsTopic {
-                name,
-                partitions: partitions.iter().map(wanted).collect(),
-            }],
+            topics: topics.collect(),
             timeout_ms: self.routes.settings.timeout_ms(),
             ..Default::default()
         };
@@ -280,13 +306,20 @@ impl TopicReader {
         };
         let mut failure = ErrorKind::Malformed
             .with(format!("broker {leader} omitted a partition from its response"));
-        for result in response.topics.iter().flat_map(|topic| &topic.partitions) {
+        let results = response
+            .topics
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
+        for (topic, result) in results {
+            let Some(partition) = self.routes.key(&topic.name, result.partition_index) else {
+                continue;
+            };
             let error = ErrorCode::from_code(result.error_code);
             if error == ErrorCode::None {
-                found.insert(result.partition_index, result.offset);
+                found.insert(partition, result.offset);
                 continue;
             }
-            failure = connection.refusal("Describe", &self.name(result.partition_index), error);
+            failure = connection.refusal("Describe", &self.name(partition), error);
             if !error.is_retriable() {
                 return Err(failure);
             }
@@ -301,50 +334,33 @@ impl TopicReader {
     ///
     /// # Errors
     /// Access is denied, a batch is corrupt, or a partition is unavailable until the timeout.
-    pub async fn poll(&mut self) -> Result<Vec<PartitionRecords>, ClientError> {
-        Ok(Self::poll_any(&mut [self]).await?.1)
-    }
-
-    /// As `poll`, for the readers of several topics. Also returns the index of the reader that the
-    /// result belongs to.
-    ///
-    /// # Errors
-    /// As `poll`.
-    pub async fn poll_any(
-        readers: &mut [&mut Self],
-    ) -> Result<(usize, Vec<PartitionRecords>), ClientError> {
-        for reader in readers.iter_mut() {
-            reader.find_missing_leaders().await?;
-            reader.turn = reader.turn.wrapping_add(1);
-            reader.send_fetches();
-        }
-        let Some(first) = readers.first() else { return Ok((0, Vec::new())) };
-        let (turn, until) = (first.turn, clock::now() + first.options.max_wait + BACKOFF);
+    pub async fn poll(&mut self) -> Result<Vec<PartitionRecords<P>>, ClientError> {
+        self.find_missing_leaders().await?;
+        self.turn = self.turn.wrapping_add(1);
+        self.send_fetches();
+        let until = clock::now() + self.options.max_wait + BACKOFF;
         let next = std::future::poll_fn(|context| {
-            let mut fetches = Vec::new();
-            for (index, reader) in readers.iter_mut().enumerate() {
-                fetches.extend(reader.in_flight.iter_mut().map(|fetch| (index, fetch)));
-            }
-            let first = turn % fetches.len().max(1);
+            let mut fetches = Vec::from_iter(&mut self.in_flight);
+            let first = self.turn % fetches.len().max(1);
             fetches.rotate_left(first);
-            for (index, (leader, fetch)) in fetches {
+            for (leader, fetch) in fetches {
                 if let Poll::Ready(outcome) = fetch.response.as_mut().poll(context) {
-                    return Poll::Ready((index, leader.clone(), outcome));
+                    return Poll::Ready((leader.clone(), outcome));
                 }
             }
             Poll::Pending
         });
-        let Some((index, leader, outcome)) = timer::before(Some(until), next).await else {
-            return Ok((0, Vec::new()));
-        };
-        Ok((index, readers[index].on_outcome(leader, outcome)?))
+        match timer::before(Some(until), next).await {
+            Some((leader, outcome)) => self.on_outcome(leader, outcome),
+            None => Ok(Vec::new()),
+        }
     }
 
     fn on_outcome(
         &mut self,
         leader: String,
         outcome: FetchOutcome,
-    ) -> Result<Vec<PartitionRecords>, ClientError> {
+    ) -> Result<Vec<PartitionRecords<P>>, ClientError> {
         let requested = self.in_flight.remove(&leader).expect("it was polled").offsets;
         match outcome {
             Ok((connection, version, body)) => {
@@ -360,8 +376,8 @@ impl TopicReader {
     }
 
     async fn find_missing_leaders(&mut self) -> Result<(), ClientError> {
-        let is_missing = |partition: &i32| self.routes.leader(*partition).is_none();
-        let missing: Vec<i32> = self.positions.keys().copied().filter(is_missing).collect();
+        let is_missing = |partition: &P| self.routes.leader(*partition).is_none();
+        let missing: Vec<P> = self.positions.keys().copied().filter(is_missing).collect();
         let timeout = self.routes.settings.timeout();
         for &partition in &missing {
             let name = self.name(partition);
@@ -382,23 +398,22 @@ impl TopicReader {
     }
 
     fn send_fetches(&mut self) {
-        let mut by_leader: BTreeMap<String, Vec<FetchPosition>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<String, Vec<(P, i64)>> = BTreeMap::new();
         for (&partition, position) in &self.positions {
             let leader = self.routes.leader(partition);
             if let Some(leader) = leader.filter(|leader| !self.in_flight.contains_key(*leader)) {
-                let wanted = FetchPosition { partition, offset: position.offset };
-                by_leader.entry(leader.to_owned()).or_default().push(wanted);
+                by_leader.entry(leader.to_owned()).or_default().push((partition, position.offset));
             }
         }
         for (leader, mut wanted) in by_leader {
             let first = self.turn % wanted.len();
             wanted.rotate_left(first);
-            let offsets = wanted.iter().map(|one| (one.partition, one.offset)).collect();
+            let offsets = wanted.iter().copied().collect();
             let connecting = self.routes.connect(&leader);
-            let (topic, options) = (self.routes.topic.clone(), self.options);
+            let (topics, options) = (self.routes.topics.clone(), self.options);
             let limit = self.routes.settings.timeout() + options.max_wait;
             let response = Box::pin(async move {
-                fetch_from(connecting.await?, &topic, &wanted, options, limit).await
+                fetch_from(connecting.await?, &topics, &wanted, options, limit).await
             });
             self.in_flight.insert(leader, InFlight { offsets, response });
         }
@@ -407,36 +422,42 @@ impl TopicReader {
     fn on_response(
         &mut self,
         connection: &Connection,
-        requested: &BTreeMap<i32, i64>,
+        requested: &BTreeMap<P, i64>,
         version: i16,
         body: &[u8],
-    ) -> Result<Vec<PartitionRecords>, ClientError> {
+    ) -> Result<Vec<PartitionRecords<P>>, ClientError> {
         let mut parts = Vec::new();
         let error = fetch::read_response(Reader::new(body), version, |part| parts.push(part))
             .map_err(|error| {
                 ErrorKind::Malformed.with(format!("malformed Fetch response: {error}"))
             })?;
         if error != ErrorCode::None {
-            let why = connection.refusal("Read", &format!("topic {}", self.routes.topic), error);
+            let topics = match &*self.routes.topics {
+                [topic] => format!("topic {topic}"),
+                topics => format!("{} topics", topics.len()),
+            };
+            let why = connection.refusal("Read", &topics, error);
             requested.keys().for_each(|partition| self.on_failure(*partition, &why));
             return if error.is_retriable() { Ok(Vec::new()) } else { Err(why) };
         }
         // The partitions take turns at the front of a request, so each gets to use the budget.
         let (mut results, mut budget) = (Vec::new(), DECODED_BYTES_MAX);
         for part in parts {
-            let position = self.positions.get(&part.partition).map(|position| position.offset);
+            let TopicRef::Name(topic) = part.topic else { continue };
+            let Some(partition) = self.routes.key(topic, part.partition) else { continue };
+            let position = self.positions.get(&partition).map(|position| position.offset);
             // A seek or another leader's response may have moved the position since the request.
-            let is_current = |offset: &i64| requested.get(&part.partition) == Some(offset);
+            let is_current = |offset: &i64| requested.get(&partition) == Some(offset);
             let Some(offset) = position.filter(is_current) else { continue };
             if matches!(part.error, ErrorCode::None | ErrorCode::OffsetOutOfRange) {
-                results.push(self.records_in(part, offset, &mut budget)?);
+                results.push(self.records_in(partition, part, offset, &mut budget)?);
                 continue;
             }
-            let why = connection.refusal("Read", &self.name(part.partition), part.error);
+            let why = connection.refusal("Read", &self.name(partition), part.error);
             if !part.error.is_retriable() {
                 return Err(why);
             }
-            self.on_failure(part.partition, &why);
+            self.on_failure(partition, &why);
         }
         for result in &results {
             match result.is_out_of_range {
@@ -449,15 +470,16 @@ impl TopicReader {
 
     fn records_in(
         &self,
+        partition: P,
         part: Fetched<'_>,
         offset: i64,
         budget: &mut usize,
-    ) -> Result<PartitionRecords, ClientError> {
+    ) -> Result<PartitionRecords<P>, ClientError> {
         let mut transactions = Vec::new();
         let decoded =
             decode(part.records, offset, part.aborted.collect(), budget, &mut transactions);
         let (records, next_offset) = decoded.map_err(|error| {
-            let name = self.name(part.partition);
+            let name = self.name(partition);
             ErrorKind::Malformed
                 .with(format!("cannot read {name} at offset {offset}: {}", error.meaning()))
         })?;
@@ -467,7 +489,6 @@ impl TopicReader {
             (false, true) => part.last_stable_offset,
             (false, false) => part.high_watermark,
         };
-        let partition = part.partition;
         Ok(PartitionRecords {
             partition,
             records,
@@ -478,7 +499,7 @@ impl TopicReader {
         })
     }
 
-    fn on_failure(&mut self, partition: i32, why: &ClientError) {
+    fn on_failure(&mut self, partition: P, why: &ClientError) {
         self.routes.forget_leader(partition);
         if let Some(position) = self.positions.get_mut(&partition) {
             position.failing_since.get_or_insert_with(clock::now);
@@ -486,15 +507,16 @@ impl TopicReader {
         }
     }
 
-    fn name(&self, partition: i32) -> String {
-        format!("partition {}-{partition}", self.routes.topic)
+    fn name(&self, partition: P) -> String {
+        let (topic, index) = partition.parts();
+        format!("partition {}-{index}", self.routes.topics[topic])
     }
 }
 
 async fn fetch_from(
     mut connection: Connection,
-    topic: &str,
-    wanted: &[FetchPosition],
+    topics: &[String],
+    wanted: &[(impl PartitionKey, i64)],
     options: ReadOptions,
     limit: Duration,
 ) -> FetchOutcome {
@@ -506,8 +528,11 @@ async fn fetch_from(
         read_committed: options.read_committed,
     };
     let version = connection.version(ApiKey::Fetch, fetch::BY_ID - 1)?;
-    let encode =
-        |out: &mut Vec<u8>| fetch::put_request(out, version, limits, topic, TopicId::ZERO, wanted);
+    let positions = wanted.iter().map(|&(key, offset)| {
+        let (topic, partition) = key.parts();
+        (TopicRef::Name(&topics[topic]), FetchPosition { partition, offset })
+    });
+    let encode = |out: &mut Vec<u8>| fetch::put_topics_request(out, version, limits, positions);
     connection.send(ApiKey::Fetch, version, encode).await?;
     let body = connection.response(ApiKey::Fetch, version, limit).await?;
     // `on_response` reports a malformed response.

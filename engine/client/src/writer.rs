@@ -127,7 +127,7 @@ impl TopicWriter {
         compression: Compression,
     ) -> Result<Self, ClientError> {
         Ok(Self {
-            routes: Routes::open(bootstrap, settings, topic).await?,
+            routes: Routes::open(bootstrap, settings, &[topic.to_owned()]).await?,
             acks,
             compression,
             is_idempotent: acks == Acks::All,
@@ -239,7 +239,7 @@ impl TopicWriter {
         let Some(leader) = queues.find_map(|(partition, _)| self.routes.leader(*partition)) else {
             return Ok(Some(
                 ErrorKind::Unavailable
-                    .with(format!("a partition of topic {} has no leader", self.routes.topic)),
+                    .with(format!("a partition of topic {} has no leader", self.routes.topics[0])),
             ));
         };
         let leader = leader.to_owned();
@@ -277,7 +277,7 @@ impl TopicWriter {
         records: &[NewRecord],
         rejected: &mut Vec<(usize, String)>,
     ) -> Result<Option<ClientError>, ClientError> {
-        let (topic, acks) = (self.routes.topic.clone(), self.acks);
+        let (topic, acks) = (self.routes.topics[0].clone(), self.acks);
         let mut outcome = Ok(None);
         let mut by_leader: BTreeMap<String, Vec<(i32, &[u8])>> = BTreeMap::new();
         for (&partition, queue) in self.queues.iter_mut().filter(|(_, q)| !q.waiting.is_empty()) {

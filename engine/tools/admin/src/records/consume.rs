@@ -6,14 +6,12 @@ use super::decoding::{DecodedRecord, ReadAhead};
 use super::display::Layout;
 use super::flags::ConsumeFlags;
 use super::printer::Printer;
-use super::source::Source;
+use super::source::{Place, Source};
 use super::topic_identity::TopicIdentity;
 use super::topic_lookup::brokers_for;
 use crate::failures::{THROTTLED, report};
 use crate::view::remark;
-use client::{
-    Cluster, ConsumedRecord, GroupMember, PartitionRecords, Settings, TopicReader, within,
-};
+use client::{Cluster, ConsumedRecord, GroupMember, PartitionRecords, Settings, within};
 use deserializer::{Deserializer, Registry, TopicDecoder};
 use runtime::clock::{self, Nanos};
 use runtime::process::StopSignals;
@@ -35,8 +33,7 @@ const COMMIT_REJECTED: &str = "the group rebalanced before the last offsets were
 
 struct Consumer {
     flags: Rc<ConsumeFlags>,
-    /// One for each topic, in the order of the flags.
-    sources: Vec<Source>,
+    source: Source,
     member: Option<GroupMember>,
     printer: Printer,
     layout: Layout,
@@ -52,9 +49,6 @@ struct Consumer {
     commit_at: Nanos,
     discover_at: Nanos,
 }
-
-/// The index of a source, and a partition of its topic.
-type Place = (usize, i32);
 
 pub(super) async fn run(
     mut flags: ConsumeFlags,
@@ -108,14 +102,12 @@ impl Consumer {
     ) -> Result<Self, String> {
         let registry = flags.registry.open(settings)?;
         let mut cluster = Cluster::open_first(bootstrap, settings).await?;
-        let (flags, mut sources) = (Rc::new(flags), Vec::new());
-        for topic in &flags.topics {
-            let brokers = brokers_for(&mut cluster, topic, false).await?;
-            sources.push(Source::open(topic, Rc::clone(&flags), &brokers, settings).await?);
-        }
+        let (brokers, flags) =
+            (brokers_for(&mut cluster, &flags.topics, false).await?, Rc::new(flags));
+        let source = Source::open(Rc::clone(&flags), &brokers, settings).await?;
         let layout = Layout::new(&flags, std::io::stdout().is_terminal());
         Ok(Self {
-            sources,
+            source,
             member: flags.group.as_ref().map(|id| GroupMember::new(cluster, id, &flags.topics)),
             printer: Printer::new()?,
             layout,
@@ -131,36 +123,34 @@ impl Consumer {
     }
 
     async fn consume(&mut self) -> Result<(), String> {
-        for source in self.sources.iter_mut().filter(|_| self.flags.group.is_none()) {
+        if self.flags.group.is_none() {
+            let named = |topic| self.flags.partition.iter().map(move |index| (topic, *index));
             let partitions = match self.flags.partition.is_empty() {
-                true => source.reader.partitions(),
-                false => self.flags.partition.clone(),
+                true => self.source.reader.partitions(),
+                false => (0..self.flags.topics.len()).flat_map(named).collect(),
             };
-            source.start(&partitions, BTreeMap::new()).await?;
+            self.source.start(&partitions, BTreeMap::new()).await?;
         }
         loop {
             self.maintain_membership().await?;
             self.discover_partitions().await?;
-            for source in &mut self.sources {
-                source.stop_following_if_due().await?;
-                source.check_progress()?;
-            }
+            self.source.stop_following_if_due().await?;
+            self.source.check_progress()?;
             if self.is_complete() {
                 return Ok(());
             }
-            let was_throttled = self.was_throttled();
-            let mut readers = Vec::from_iter(self.sources.iter_mut().map(|one| &mut one.reader));
-            let (index, polled) = TopicReader::poll_any(&mut readers).await?;
-            if self.was_throttled() && !was_throttled {
+            let was_throttled = self.source.reader.was_throttled();
+            let polled = self.source.reader.poll().await?;
+            if self.source.reader.was_throttled() && !was_throttled {
                 report(THROTTLED);
             }
             for fetched in polled {
                 if fetched.is_out_of_range {
-                    self.sources[index].reset(fetched.partition).await?;
-                } else if !self.print(index, &fetched).await? || self.remaining == 0 {
+                    self.source.reset(fetched.partition).await?;
+                } else if !self.print(&fetched).await? || self.remaining == 0 {
                     return Ok(());
                 } else {
-                    self.sources[index].end_if_blocked(&fetched).await?;
+                    self.source.end_if_blocked(&fetched).await?;
                 }
             }
         }
@@ -169,26 +159,22 @@ impl Consumer {
     /// Whether every partition has reached its end. A following member without partitions waits for
     /// the next rebalance.
     fn is_complete(&self) -> bool {
-        let is_assigned = self.sources.iter().any(|source| !source.printed.is_empty());
-        self.sources.iter().all(|source| source.reader.positions().is_empty())
-            && (is_assigned || !self.flags.is_following())
-    }
-
-    fn was_throttled(&self) -> bool {
-        self.sources.iter().any(|source| source.reader.was_throttled())
+        self.source.reader.positions().is_empty()
+            && (!self.source.printed.is_empty() || !self.flags.is_following())
     }
 
     /// Returns false if standard output accepts no more.
-    async fn print(&mut self, index: usize, fetched: &PartitionRecords) -> Result<bool, String> {
-        let (flags, source) = (Rc::clone(&self.flags), &mut self.sources[index]);
-        let (topic, partition) = (flags.topics[index].as_str(), fetched.partition);
+    async fn print(&mut self, fetched: &PartitionRecords<Place>) -> Result<bool, String> {
+        let (flags, source) = (Rc::clone(&self.flags), &mut self.source);
+        let place = fetched.partition;
+        let (topic, partition) = (flags.topics[place.0].as_str(), place.1);
         let is_late =
             |one: &&ConsumedRecord| flags.until_time.is_some_and(|t| one.timestamp_ms >= t);
         let first_late = fetched.records.iter().find(is_late).map_or(i64::MAX, |one| one.offset);
-        let end = source.end_of(partition).min(first_late);
-        let mut next = fetched.next_offset.min(end).max(source.printed[&partition]);
+        let end = source.end_of(place).min(first_late);
+        let mut next = fetched.next_offset.min(end).max(source.printed[&place]);
         if next >= end {
-            source.reader.unassign(partition);
+            source.reader.unassign(place);
         }
         let (mut out, mut flush_at) = (Vec::new(), clock::now() + TICK);
         let (registry, mut ahead) = (self.registry.clone(), ReadAhead::default());
@@ -211,7 +197,7 @@ impl Consumer {
             }
             // Requests to the registry take time, in which a member must still send heartbeats.
             if out.len() >= CHUNK_BYTES || self.registry.is_some() && clock::now() >= flush_at {
-                if !self.flush(std::mem::take(&mut out), (index, partition), after).await? {
+                if !self.flush(std::mem::take(&mut out), place, after).await? {
                     return Ok(false);
                 }
                 if let Some(member) = &mut self.member {
@@ -220,7 +206,7 @@ impl Consumer {
                 flush_at = clock::now() + TICK;
             }
         }
-        self.flush(out, (index, partition), next).await
+        self.flush(out, place, next).await
     }
 
     /// Counts the deserialization failures of a record, and reports the first of each kind.
@@ -257,7 +243,7 @@ impl Consumer {
     /// accepts no more.
     async fn flush(&mut self, out: Vec<u8>, place: Place, next: i64) -> Result<bool, String> {
         if out.is_empty() {
-            self.sources[place.0].printed.insert(place.1, next);
+            self.source.printed.insert(place, next);
             return Ok(true);
         }
         self.printer.start(out);
@@ -275,8 +261,8 @@ impl Consumer {
     /// Whether the pending output was written, or `None` if it is still blocked after one tick.
     async fn await_printer(&mut self) -> Option<bool> {
         let is_written = within(TICK, self.printer.finished()).await?;
-        if let Some(((index, partition), next)) = self.printing.take().filter(|_| is_written) {
-            self.sources[index].printed.insert(partition, next);
+        if let Some((place, next)) = self.printing.take().filter(|_| is_written) {
+            self.source.printed.insert(place, next);
         }
         Some(is_written)
     }
@@ -286,9 +272,7 @@ impl Consumer {
         if !(reads_all && self.flags.is_following()) || clock::now() < self.discover_at {
             return Ok(());
         }
-        for source in &mut self.sources {
-            source.discover_partitions().await?;
-        }
+        self.source.discover_partitions().await?;
         self.discover_at = clock::now() + DISCOVERY_INTERVAL;
         Ok(())
     }
@@ -302,36 +286,48 @@ impl Consumer {
         let Some(member) = self.member.as_mut().filter(|member| member.must_join()) else {
             return Ok(());
         };
-        self.sources.iter_mut().for_each(Source::revoke);
+        self.source.revoke();
         let assigned = member.join().await?;
         if assigned.is_empty() {
             remark("the group assigned all partitions to other members");
+            return Ok(());
         }
-        for source in &mut self.sources {
-            let Some(partitions) = assigned.get(&source.topic) else { continue };
-            let committed = member.committed(&source.topic, partitions).await?;
-            if partitions.iter().any(|partition| !source.reader.partitions().contains(partition)) {
-                source.reader.refresh().await?;
-            }
-            source.start(partitions, committed).await?;
+        let positions = BTreeMap::from_iter(self.flags.topics.iter().zip(0..));
+        let place = |topic: &String, index: i32| Some((*positions.get(topic)?, index));
+        let partitions = Vec::from_iter(
+            assigned
+                .iter()
+                .flat_map(|(topic, all)| all.iter().filter_map(|index| place(topic, *index))),
+        );
+        let committed = member.committed(&assigned).await?.into_iter();
+        let committed =
+            committed.filter_map(|((topic, index), offset)| Some((place(&topic, index)?, offset)));
+        let known = BTreeSet::from_iter(self.source.reader.partitions());
+        if partitions.iter().any(|partition| !known.contains(partition)) {
+            self.source.reader.refresh().await?;
         }
-        Ok(())
+        self.source.start(&partitions, committed.collect()).await
     }
 
     /// Returns false if the group has rejected the commit because of a rebalance.
     async fn commit(&mut self) -> Result<bool, String> {
         self.commit_at = clock::now() + TICK;
         let Some(member) = &mut self.member else { return Ok(true) };
-        let changed = self.sources.iter().filter(|source| source.printed != source.committed);
-        let offsets: BTreeMap<&str, Vec<_>> = changed
-            .map(|source| (source.topic.as_str(), Vec::from_iter(source.printed.clone())))
-            .collect();
+        let Source { printed, committed, .. } = &mut self.source;
+        let changed = printed.iter().filter(|(place, offset)| committed.get(place) != Some(offset));
+        let changed = BTreeSet::from_iter(changed.map(|((topic, _), _)| *topic));
+        let mut offsets: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for (&(topic, index), &offset) in
+            printed.iter().filter(|((topic, _), _)| changed.contains(topic))
+        {
+            offsets.entry(&self.flags.topics[topic]).or_default().push((index, offset));
+        }
         if offsets.is_empty() {
             return Ok(true);
         }
         let is_committed = member.commit(offsets).await?;
-        for source in self.sources.iter_mut().filter(|_| is_committed) {
-            source.committed.clone_from(&source.printed);
+        if is_committed {
+            committed.clone_from(printed);
         }
         Ok(is_committed)
     }

@@ -73,8 +73,12 @@ impl OpenTransactions {
         Ok(false)
     }
 
-    /// Fails once every partition that is left to read has been blocked for the timeout.
-    pub(super) fn check(&self, reader: &TopicReader) -> Result<(), String> {
+    /// Fails once every partition that is left to read has been blocked for the timeout. `positions`
+    /// returns those partitions with their offsets.
+    pub(super) fn check(
+        &self,
+        positions: impl FnOnce() -> BTreeMap<i32, i64>,
+    ) -> Result<(), String> {
         let (topic, timeout) = (&self.topic, self.settings.timeout());
         let has_expired = |wait: &Wait| wait.hides_records && wait.waited >= timeout;
         if !self.waits.values().any(has_expired) {
@@ -85,7 +89,7 @@ impl OpenTransactions {
                 .get(partition)
                 .is_some_and(|wait| wait.offset == *offset && has_expired(wait))
         };
-        let left = reader.positions();
+        let left = positions();
         let Some((partition, offset)) =
             left.first_key_value().filter(|_| left.iter().all(is_stuck))
         else {

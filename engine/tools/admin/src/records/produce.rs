@@ -71,7 +71,8 @@ pub(super) async fn run(
             question.ask(&check.examine(lines).await)?;
         }
     }
-    let brokers = brokers_for(&mut cluster, &flags.topic, !flags.needs_topic).await?;
+    let brokers =
+        brokers_for(&mut cluster, std::slice::from_ref(&flags.topic), !flags.needs_topic).await?;
     drop(cluster);
     let (acks, codec) =
         (flags.acks.unwrap_or(Acks::All), flags.compression.unwrap_or(Compression::None));

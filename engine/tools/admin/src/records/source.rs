@@ -1,4 +1,4 @@
-//! One topic of `weir consume`: where each of its partitions starts and ends, and what is printed.
+//! The topics of `weir consume`: where each of their partitions starts and ends, and what is printed.
 
 use super::flags::ConsumeFlags;
 use super::open_transactions::OpenTransactions;
@@ -9,12 +9,15 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
+/// The position of a topic in the flags, and the index of one of its partitions.
+pub(super) type Place = (usize, i32);
 /// An offset for each partition.
-type Offsets = BTreeMap<i32, i64>;
+type Offsets = BTreeMap<Place, i64>;
 
 pub(super) struct Source {
-    pub(super) topic: String,
-    pub(super) reader: TopicReader,
+    pub(super) reader: TopicReader<Place>,
+    brokers: String,
+    settings: Settings,
     flags: Rc<ConsumeFlags>,
     /// Whether the partitions continue beyond their current end.
     is_following: bool,
@@ -25,32 +28,33 @@ pub(super) struct Source {
     pub(super) committed: Offsets,
     /// The offset at which each partition was assigned.
     starts: Offsets,
-    open_transactions: OpenTransactions,
+    /// It has the topics that a transaction has blocked, by their position.
+    open_transactions: BTreeMap<usize, OpenTransactions>,
 }
 
 impl Source {
     pub(super) async fn open(
-        topic: &str,
         flags: Rc<ConsumeFlags>,
         brokers: &str,
         settings: &Settings,
     ) -> Result<Self, String> {
         let options = ReadOptions { read_committed: !flags.read_uncommitted, ..Default::default() };
         Ok(Self {
-            topic: topic.to_owned(),
-            reader: TopicReader::open(brokers, settings, topic, options).await?,
+            reader: TopicReader::open_all(brokers, settings, &flags.topics, options).await?,
+            brokers: brokers.to_owned(),
+            settings: settings.clone(),
             is_following: flags.is_following(),
             ends: Offsets::new(),
             printed: Offsets::new(),
             committed: Offsets::new(),
             starts: Offsets::new(),
-            open_transactions: OpenTransactions::new(topic, brokers, settings),
+            open_transactions: BTreeMap::new(),
             flags,
         })
     }
 
     /// The offset before which the records of a partition are printed.
-    pub(super) fn end_of(&self, partition: i32) -> i64 {
+    pub(super) fn end_of(&self, partition: Place) -> i64 {
         let end = self.ends.get(&partition).copied().unwrap_or(i64::MAX);
         end.min(self.flags.until_offset.unwrap_or(i64::MAX))
     }
@@ -58,7 +62,7 @@ impl Source {
     /// Assigns partitions at their committed offsets, or else where the flags start them.
     pub(super) async fn start(
         &mut self,
-        partitions: &[i32],
+        partitions: &[Place],
         committed: Offsets,
     ) -> Result<(), String> {
         let spec = match self.flags.from_time {
@@ -117,24 +121,35 @@ impl Source {
     /// Ends a partition that an open transaction blocks, if no committed record follows that.
     pub(super) async fn end_if_blocked(
         &mut self,
-        fetched: &PartitionRecords,
+        fetched: &PartitionRecords<Place>,
     ) -> Result<(), String> {
         let (partition, offset) = (fetched.partition, fetched.next_offset);
         let (end, until_ms) = (self.end_of(partition), self.flags.until_time.unwrap_or(i64::MAX));
         let is_blocked = !self.is_following
             && (fetched.end_offset..end).contains(&offset)
             && self.printed.get(&partition) == Some(&offset);
-        if is_blocked
-            && self.open_transactions.on_blocked((partition, offset), end, until_ms).await?
-        {
+        if !is_blocked {
+            return Ok(());
+        }
+        let (topic, index) = partition;
+        let new =
+            || OpenTransactions::new(&self.flags.topics[topic], &self.brokers, &self.settings);
+        let transactions = self.open_transactions.entry(topic).or_insert_with(new);
+        if transactions.on_blocked((index, offset), end, until_ms).await? {
             self.reader.unassign(partition);
         }
         Ok(())
     }
 
-    /// Fails if open transactions have blocked all remaining records for the timeout.
+    /// Fails if open transactions have blocked all remaining records of a topic for the timeout.
     pub(super) fn check_progress(&self) -> Result<(), String> {
-        self.open_transactions.check(&self.reader)
+        self.open_transactions.iter().try_for_each(|(&topic, transactions)| {
+            transactions.check(|| {
+                let all = self.reader.positions();
+                let own = all.range((topic, 0)..=(topic, i32::MAX));
+                own.map(|((_, index), offset)| (*index, *offset)).collect()
+            })
+        })
     }
 
     /// Ends the partitions at their current end once `--until-time` has passed.
@@ -159,8 +174,8 @@ impl Source {
     ///
     /// # Errors
     /// The move would skip or repeat records, and the operator does not accept that.
-    pub(super) async fn reset(&mut self, partition: i32) -> Result<(), String> {
-        let (offset, name) = (self.printed[&partition], format!("{}-{partition}", self.topic));
+    pub(super) async fn reset(&mut self, partition: Place) -> Result<(), String> {
+        let (offset, name) = (self.printed[&partition], self.name(partition));
         let start = self.reader.offsets(&[partition], OffsetSpec::Earliest).await?[&partition];
         let end = self.reader.high_watermarks(&[partition]).await?[&partition];
         let restarts = offset < start || self.flags.group.is_some() && !self.flags.from_end;
@@ -182,11 +197,13 @@ impl Source {
         self.assign(Offsets::from([(partition, next)])).await
     }
 
-    fn deleted(&self, partition: i32, Range { start, end }: Range<i64>) -> String {
-        let (topic, last) = (&self.topic, end - 1);
-        format!(
-            "the offsets {start} to {last} of {topic}-{partition} were deleted before they were read"
-        )
+    fn name(&self, (topic, index): Place) -> String {
+        format!("{}-{index}", self.flags.topics[topic])
+    }
+
+    fn deleted(&self, partition: Place, Range { start, end }: Range<i64>) -> String {
+        let (name, last) = (self.name(partition), end - 1);
+        format!("the offsets {start} to {last} of {name} were deleted before they were read")
     }
 
     fn confirm(&self, risks: &[String]) -> Result<(), String> {
@@ -194,7 +211,7 @@ impl Source {
         Question { if_refused, ..Question::new(self.flags.confirmation.yes) }.ask(risks)
     }
 
-    /// Assigns the partitions that were added to the topic.
+    /// Assigns the partitions that were added to the topics.
     pub(super) async fn discover_partitions(&mut self) -> Result<(), String> {
         // If this fails, the next call repeats it.
         let _ = self.reader.refresh().await;

@@ -1,10 +1,11 @@
-//! Checks that a topic exists before records are read or written.
+//! Checks that topics exist before records are read or written.
 
 use crate::failures::format_error;
 use crate::view::remark;
 use client::Cluster;
 use model::ErrorCode;
 use runtime::{clock, timer};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::messages::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 
@@ -23,26 +24,30 @@ pub(crate) async fn partition_count(
     Ok(found.filter(|one| !is_unknown(one.error_code)).map(|one| one.partitions.len()))
 }
 
-/// Returns brokers that know the topic, as HOST:PORT[,...]. With `may_create`, a broker that has
+/// Returns brokers that know the topics, as HOST:PORT[,...]. With `may_create`, a broker that has
 /// `auto.create.topics.enable` creates a missing topic, as it does for any producer.
 pub(super) async fn brokers_for(
     cluster: &mut Cluster,
-    topic: &str,
+    topics: &[String],
     may_create: bool,
 ) -> Result<String, String> {
-    let name = MetadataRequestTopic { name: Some(topic.to_owned()), ..Default::default() };
+    let named =
+        |topic: &String| MetadataRequestTopic { name: Some(topic.clone()), ..Default::default() };
     let mut request = MetadataRequest {
-        topics: Some(vec![name]),
+        topics: Some(topics.iter().map(named).collect()),
         allow_auto_topic_creation: false,
         ..Default::default()
     };
     let started = clock::now();
     loop {
         let response: MetadataResponse = cluster.request(&request).await?;
-        let found = response.topics.first().ok_or("the broker returned no result for the topic")?;
-        let error = ErrorCode::from_code(found.error_code);
+        let codes =
+            BTreeMap::from_iter(response.topics.iter().map(|one| (&one.name, one.error_code)));
+        let code_of = |topic: &String| codes.get(&Some(topic.clone())).copied();
+        let Some(topic) = topics.iter().find(|topic| code_of(topic) != Some(0)) else { break };
+        let code = code_of(topic).ok_or("the broker returned no result for the topic")?;
+        let error = ErrorCode::from_code(code);
         let wait = match error {
-            ErrorCode::None => break,
             ErrorCode::UnknownTopicOrPartition if may_create => CREATION_WAIT,
             ErrorCode::UnknownTopicOrPartition => PROPAGATION_WAIT,
             _ if error.is_retriable() => cluster.settings().timeout(),
@@ -53,7 +58,7 @@ pub(super) async fn brokers_for(
                 ErrorCode::UnknownTopicOrPartition => {
                     format!("topic {topic} does not exist; create it with `weir topic create`")
                 }
-                _ => format_error(&format!("topic {topic}"), found.error_code, None),
+                _ => format_error(&format!("topic {topic}"), code, None),
             });
         }
         request.allow_auto_topic_creation |=
@@ -61,6 +66,7 @@ pub(super) async fn brokers_for(
         timer::sleep(RETRY_AFTER).await;
     }
     if request.allow_auto_topic_creation {
+        let topic = topics.join(", ");
         remark(&format!("topic {topic} did not exist, so the broker created it with its defaults"));
     }
     let mut brokers = vec![cluster.any_address().await?];
