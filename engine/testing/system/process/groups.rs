@@ -695,7 +695,7 @@ fn consumer_and_share_groups_assign_new_topics_and_partitions() {
 }
 
 /// Builds a word-count topology with a repartition topic and a changelog topic.
-fn word_count_topology(partitions_max: i32) -> Topology {
+pub(crate) fn word_count_topology(partitions_max: i32) -> Topology {
     let internal = |name: &str, partitions| InternalTopic {
         name: name.to_owned(),
         partitions,

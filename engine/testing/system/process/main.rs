@@ -19,6 +19,7 @@ mod bucket_replication;
 mod cluster;
 mod cluster_health;
 mod command_line;
+mod command_scaling;
 mod compatibility;
 mod complete_output;
 mod connection_options;

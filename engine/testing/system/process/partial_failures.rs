@@ -1,4 +1,4 @@
-//! An admin command that fails in part exits with an error and changes nothing.
+//! An admin command that fails in part exits with an error. It changes nothing, and shows the rest.
 
 use crate::common::start_broker;
 use crate::produce_consume::{Running, failure, numbers, rows, text};
@@ -90,4 +90,30 @@ fn connection_whose_response_timed_out_returns_an_error_when_it_is_used_again() 
         connection.receive().await
     });
     assert!(used_again.unwrap().is_err());
+}
+
+#[test]
+fn denied_or_missing_group_fails_alone_and_the_others_keep_their_order() {
+    let broker = start_broker(&[
+        "--authorizer.class.name=StandardAuthorizer",
+        "--allow.everyone.if.no.acl.found=true",
+    ]);
+    let at = &broker.address;
+    text(at, "topic create t -p 1", "");
+    for group in ["a", "b", "denied"] {
+        text(at, &format!("group reset-offsets {group} --topic t --to-earliest --execute"), "");
+    }
+    text(at, "acl allow User:other read --group denied", "");
+    for verb in ["lag", "describe"] {
+        let command = format!("group {verb} b missing denied a --format json");
+        let output = Running::start(at, &command).finish(b"");
+        let shown: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!(Vec::from_iter(shown.iter().map(|row| &row["group"])), ["b", "a"]);
+        let errors = String::from_utf8(output.stderr).unwrap();
+        let [missing, denied] = errors.lines().collect::<Vec<_>>()[..] else { panic!("{errors}") };
+        assert!(missing.contains("missing: GROUP_ID_NOT_FOUND"), "{errors}");
+        assert!(denied.contains("denied: GROUP_AUTHORIZATION_FAILED"), "{errors}");
+        assert_eq!(output.status.code(), Some(1));
+    }
+    assert_eq!(text(at, "group delete b a b", ""), "b: deleted\na: deleted\n");
 }
