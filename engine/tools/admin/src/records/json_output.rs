@@ -123,39 +123,64 @@ fn plain_length(bytes: &[u8]) -> usize {
     length
 }
 
+/// The output for a byte of a string, and its length. The length is 0 for the first byte of a
+/// character that may be unprintable and has no short escape.
+const SHORT_FORMS: [([u8; 2], u8); 256] = {
+    let (mut forms, mut byte) = ([([0; 2], 0); 256], 0);
+    while byte < forms.len() {
+        forms[byte] = match byte as u8 {
+            byte @ (b'"' | b'\\') => ([b'\\', byte], 2),
+            b'\n' => (*b"\\n", 2),
+            b'\r' => (*b"\\r", 2),
+            b'\t' => (*b"\\t", 2),
+            0x08 => (*b"\\b", 2),
+            0x0c => (*b"\\f", 2),
+            ..0x20 | 0x7f | 0xc2 | 0xd8 | 0xe2 => ([0; 2], 0),
+            byte => ([byte, 0], 1),
+        };
+        byte += 1;
+    }
+    forms
+};
+
+/// Appends the short forms of some leading bytes, and returns the number of those bytes. It has no
+/// branch that depends on an escape, because a value that is itself JSON has one every few bytes.
+fn put_short_forms(out: &mut Vec<u8>, bytes: &[u8]) -> usize {
+    const BLOCK_BYTES: usize = 127;
+    let (mut block, mut read, mut written) = ([0; 257], 0, 0_u8);
+    let bytes = &bytes[..bytes.len().min(BLOCK_BYTES)];
+    while read < bytes.len() {
+        let (form, length) = SHORT_FORMS[usize::from(bytes[read])];
+        if length == 0 {
+            break;
+        }
+        [block[usize::from(written)], block[usize::from(written) + 1]] = form;
+        (read, written) = (read + 1, written + length);
+    }
+    out.extend_from_slice(&block[..written.into()]);
+    read
+}
+
 /// Appends a JSON string, with the escapes of `serde_json` and of `printable_json`.
 fn put_string(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
-    let (bytes, mut copied, mut at) = (text.as_bytes(), 0, 0);
-    loop {
-        at += plain_length(&bytes[at..]);
-        let Some(&byte) = bytes.get(at) else { break };
-        let letter = match byte {
-            b'"' | b'\\' => byte,
-            b'\n' => b'n',
-            b'\r' => b'r',
-            b'\t' => b't',
-            0x08 => b'b',
-            0x0c => b'f',
-            _ => {
-                let character = text[at..].chars().next().expect("the text has a byte here");
-                let start = at;
-                at += character.len_utf8();
-                if is_unprintable(character) {
-                    out.extend_from_slice(&bytes[copied..start]);
-                    out.extend_from_slice(&json_escape(character));
-                    copied = at;
-                }
-                continue;
+    let (bytes, mut at) = (text.as_bytes(), 0);
+    while let Some(&byte) = bytes.get(at) {
+        let (rest, plain) = (&bytes[at..], plain_length(&bytes[at..]));
+        if plain > 0 {
+            out.extend_from_slice(&rest[..plain]);
+            at += plain;
+        } else if SHORT_FORMS[usize::from(byte)].1 > 0 {
+            at += put_short_forms(out, rest);
+        } else {
+            let character = text[at..].chars().next().expect("the byte starts a character");
+            match is_unprintable(character) {
+                true => out.extend_from_slice(&json_escape(character)),
+                false => out.extend_from_slice(&rest[..character.len_utf8()]),
             }
-        };
-        out.extend_from_slice(&bytes[copied..at]);
-        out.push(b'\\');
-        out.push(letter);
-        at += 1;
-        copied = at;
+            at += character.len_utf8();
+        }
     }
-    out.extend_from_slice(&bytes[copied..]);
     out.push(b'"');
 }
 
@@ -177,6 +202,13 @@ mod tests {
                 assert_eq!(String::from_utf8(out).unwrap(), printable_json(&expected));
             }
         }
+    }
+
+    #[test]
+    fn string_of_all_characters_is_escaped_as_in_other_json_output() {
+        let (text, mut out) = (String::from_iter('\0'..=char::MAX) + &"\"".repeat(300), Vec::new());
+        put_string(&mut out, &text);
+        assert!(out == printable_json(&serde_json::to_string(&text).unwrap()).as_bytes());
     }
 
     #[test]
