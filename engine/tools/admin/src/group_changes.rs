@@ -6,8 +6,8 @@
 use super::confirm::Confirmation;
 use super::failures::{format_error, join_failures, unchanged_if_any};
 use super::group_lookup::{Groups, no_result, only};
-use super::group_requests::{ByGroup, OffsetKind};
-use super::group_state::{GroupType, Position};
+use super::group_requests::ByGroup;
+use super::group_state::{GroupType, OffsetKind, Position};
 use super::offsets::{Offsets, Partition, name_of};
 use super::offsets_file;
 use super::reset_targets::{To, targets};

@@ -2,8 +2,8 @@
 //! failure concerns only its own group, or the groups of its coordinator.
 
 use crate::backoff::Backoff;
-use crate::group_requests::{self, ByGroup, Coordinator, OffsetKind, Refusal};
-use crate::group_state::{GroupType, GroupView, Position};
+use crate::group_requests::{self, ByGroup, Coordinator, Refusal};
+use crate::group_state::{GroupType, GroupView, OffsetKind, Position};
 use crate::offsets::Partition;
 use client::{ClientError, Cluster, CoordinatorType, Coordinators};
 use model::ErrorCode;

@@ -2,7 +2,7 @@
 //! The commands and the console share it.
 
 use crate::failures::format_error;
-use crate::group_state::{self, GroupType, GroupView, Position};
+use crate::group_state::{self, GroupType, GroupView, OffsetKind, Position};
 use crate::offsets::{Partition, name_of};
 use client::{ClientError, ErrorKind, NAMES_PER_REQUEST, first_list};
 use model::ErrorCode;
@@ -54,16 +54,6 @@ impl Refusal {
         let what = format!("{group}{}", partition.unwrap_or_default());
         format_error(&what, self.code, self.message.as_deref())
     }
-}
-
-/// Which offsets of a group to read.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OffsetKind {
-    Committed,
-    /// The start offsets of a share group.
-    Share,
-    /// The same with the delivery counts.
-    Deliveries,
 }
 
 /// The partitions in which a group has an offset.

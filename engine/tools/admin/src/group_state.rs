@@ -1,6 +1,5 @@
 //! The members and the offsets of a group, whatever its protocol.
 
-use super::group_requests::OffsetKind;
 use super::streams_group;
 use model::LeaderEpoch;
 use std::collections::BTreeMap;
@@ -42,6 +41,16 @@ impl GroupType {
     pub(super) fn offsets(self) -> OffsetKind {
         if self == Self::Share { OffsetKind::Share } else { OffsetKind::Committed }
     }
+}
+
+/// Which offsets of a group to read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OffsetKind {
+    Committed,
+    /// The start offsets of a share group.
+    Share,
+    /// The same with the delivery counts.
+    Deliveries,
 }
 
 /// The progress of a group in one partition.

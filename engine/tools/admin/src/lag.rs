@@ -1,8 +1,8 @@
 //! Reads the lag of groups in each partition, and sums it for each topic.
 
 use super::group_lookup::{Groups, Results};
-use super::group_requests::{ByGroup, OffsetKind};
-use super::group_state::{GroupType, GroupView, Position};
+use super::group_requests::ByGroup;
+use super::group_state::{GroupType, GroupView, OffsetKind, Position};
 use super::offsets::{self, EARLIEST, LATEST, Lookups, Partition};
 use super::view::{View, remark};
 use client::Cluster;

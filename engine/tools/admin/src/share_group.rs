@@ -3,7 +3,7 @@
 
 use super::failures::{format_error, join_failures};
 use super::group_lookup::Groups;
-use super::group_requests::OffsetKind;
+use super::group_state::OffsetKind;
 use super::offsets::{Offsets, Partition};
 use super::view::{Format, View};
 use client::Cluster;

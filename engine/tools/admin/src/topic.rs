@@ -1,6 +1,7 @@
 //! The `weir topic` command, which lists, describes, creates, alters and deletes topics, and
 //! deletes records.
 
+use super::config::Values;
 use super::failures::{format_error, join_failures, unchanged_if_any};
 use super::flags::{DryRun, pair};
 use super::offsets::{EARLIEST, LATEST, Lookups, Missing, Partition, Query};
@@ -223,20 +224,22 @@ async fn describe(cluster: &mut Cluster, names: Vec<String>, format: Format) -> 
                 "settings": settings,
                 "partitions": view.json(),
             })),
-            Format::Table => {
-                let set: Vec<String> =
-                    settings.iter().flatten().map(|(n, v)| format!("{n}={v}")).collect();
-                let internal = if topic.is_internal { "  internal" } else { "" };
-                print_line(&format!("{name}  id {}{internal}  {}", topic.topic_id, set.join(" ")));
-                view.show(Format::Table);
-                print_line("");
-            }
+            Format::Table => print_topic(topic, settings, &view),
         }
     }
     if format == Format::Json {
         print_json(&Value::Array(shown));
     }
     join_failures(failures)
+}
+
+fn print_topic(topic: &MetadataTopic, settings: Option<Values>, partitions: &View) {
+    let set: Vec<String> = settings.iter().flatten().map(|(n, v)| format!("{n}={v}")).collect();
+    let name = topic.name.as_deref().unwrap_or_default();
+    let internal = if topic.is_internal { "  internal" } else { "" };
+    print_line(&format!("{name}  id {}{internal}  {}", topic.topic_id, set.join(" ")));
+    partitions.show(Format::Table);
+    print_line("");
 }
 
 async fn create(
