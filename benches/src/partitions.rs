@@ -7,6 +7,7 @@ use std::ops::Range;
 use testkit::eventually;
 use wire::fetch::{self, FetchLimits, FetchPosition, Fetched};
 use wire::header::read_response_header;
+use wire::list_offsets::LATEST;
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
@@ -16,8 +17,6 @@ use wire::{ApiKey, produce};
 pub const TOPIC: &str = "t";
 /// The bytes at the start of a batch that the broker overwrites with its offset and leader epoch.
 const ASSIGNED_BYTES: usize = 16;
-/// The timestamp with which ListOffsets requests the end of a partition.
-const LATEST_TIMESTAMP: i64 = -1;
 
 /// Partitions that all hold the same batch, the same number of times.
 pub struct Partitions {
@@ -41,7 +40,7 @@ impl Partitions {
     pub fn wait_for_leader(&self, client: &mut Client) {
         let partitions = self.indexes.clone().map(|partition_index| ListOffsetsPartition {
             partition_index,
-            timestamp: LATEST_TIMESTAMP,
+            timestamp: LATEST,
             ..Default::default()
         });
         let topic = ListOffsetsTopic { name: TOPIC.to_owned(), partitions: partitions.collect() };

@@ -11,6 +11,7 @@ use runtime::{clock, timer};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use wire::list_offsets::{EARLIEST, LATEST};
 use wire::messages::{
     FindCoordinatorRequest, FindCoordinatorResponse, ListOffsetsPartition, ListOffsetsRequest,
     ListOffsetsResponse, ListOffsetsTopic, Message, MetadataRequest, MetadataRequestTopic,
@@ -650,7 +651,6 @@ pub async fn end_offsets(
     topic: &str,
     partitions: &[i32],
 ) -> Result<BTreeMap<i32, i64>, ClientError> {
-    const LATEST: i64 = -1;
     offsets_at(connection, topic, partitions, LATEST).await
 }
 
@@ -663,7 +663,6 @@ pub async fn start_offsets(
     topic: &str,
     partitions: &[i32],
 ) -> Result<BTreeMap<i32, i64>, ClientError> {
-    const EARLIEST: i64 = -2;
     offsets_at(connection, topic, partitions, EARLIEST).await
 }
 

@@ -17,14 +17,11 @@ use std::task::Poll;
 use std::time::Duration;
 use wire::ApiKey;
 use wire::fetch::{self, FetchLimits, FetchPosition, Fetched};
+use wire::list_offsets::{EARLIEST, LATEST};
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 use wire::primitives::Reader;
-
-/// The timestamps with which ListOffsets requests the two ends of a log.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
 
 /// The limits and the isolation level of a reader's fetches.
 #[derive(Clone, Copy, Debug)]

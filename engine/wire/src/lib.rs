@@ -11,6 +11,7 @@ pub mod fetch_reference;
 pub mod frame;
 pub mod header;
 pub mod leaders;
+pub mod list_offsets;
 #[macro_use]
 mod message;
 pub mod control_records;

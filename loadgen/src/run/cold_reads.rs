@@ -14,13 +14,13 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use wire::ApiKey;
+use wire::list_offsets::EARLIEST_LOCAL;
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 
 /// The ListOffsets timestamp that requests the local log start offset (KIP-405). The next constant
 /// is the first ListOffsets version that supports it.
-const EARLIEST_LOCAL: i64 = -4;
 const EARLIEST_LOCAL_VERSION: i16 = 8;
 const OFFSETS_POLL: Duration = Duration::from_millis(250);
 const POSITIONS_POLL: Duration = Duration::from_millis(2);

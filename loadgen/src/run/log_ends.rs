@@ -13,15 +13,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use wire::ApiKey;
+use wire::list_offsets::{EARLIEST, LATEST};
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
     MetadataRequest, MetadataRequestTopic, MetadataResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 
-/// The ListOffsets timestamp that requests the high watermark or the last stable offset.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time that the leaders of a new topic may take to apply its metadata.
 const FIRST_ENDS_TIMEOUT: Duration = Duration::from_secs(10);

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use wire::fetch::{self, FetchLimits, FetchPartition, FetchPosition};
 use wire::header::{finish_frame, read_response_header};
+use wire::list_offsets::{EARLIEST_LOCAL, LATEST};
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Message,
     MetadataRequest, MetadataRequestTopic, MetadataResponse,
@@ -23,9 +24,6 @@ use wire::{ApiKey, produce};
 /// The maximum number of idle connections that a shard keeps to each broker.
 pub(crate) const SPARE_MAX: usize = 4;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// The special timestamps of ListOffsets.
-const LATEST: i64 = -1;
-const EARLIEST_LOCAL: i64 = -4;
 /// The replica id of a consumer, and Kafka's id for debugging, which followers answer too.
 const CONSUMER: i32 = -1;
 pub(crate) const ANY_REPLICA: i32 = -2;

@@ -13,12 +13,10 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use wire::fetch::FetchLimits;
+use wire::list_offsets::EARLIEST_LOCAL;
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
-
-/// The timestamp with which ListOffsets returns the local log start offset.
-const EARLIEST_LOCAL: i64 = -4;
 
 /// The fetch limits for records in a Kafka leader's remote storage, which the follower fetches as a
 /// consumer. Each such read has a high latency, so one partition may fill the response.

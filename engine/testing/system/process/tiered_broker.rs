@@ -8,14 +8,10 @@ use std::time::Instant;
 use testkit::{Broker, HANG_TIMEOUT, eventually};
 use wire::ApiKey;
 use wire::fetch::{self, FetchLimits, FetchPosition, Fetched};
+pub(crate) use wire::list_offsets::{
+    EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
+};
 use wire::messages::*;
-
-pub(crate) const LATEST: i64 = -1;
-pub(crate) const EARLIEST: i64 = -2;
-pub(crate) const MAX_TIMESTAMP: i64 = -3;
-pub(crate) const EARLIEST_LOCAL: i64 = -4;
-pub(crate) const LATEST_TIERED: i64 = -5;
-pub(crate) const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 pub(crate) const BATCH_RECORDS: i64 = 10;
 pub(crate) const VALUE_BYTES: usize = 200;

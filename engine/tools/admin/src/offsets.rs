@@ -6,13 +6,11 @@ use crate::failures::{format_error, join_failures};
 use client::Cluster;
 use model::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
+pub(crate) use wire::list_offsets::{EARLIEST, LATEST};
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
     MetadataResponse,
 };
-
-pub(crate) const LATEST: i64 = -1;
-pub(crate) const EARLIEST: i64 = -2;
 
 /// A topic name and a partition index.
 pub(crate) type Partition = (String, i32);

@@ -16,6 +16,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use wire::fetch::{self, FetchHead, FetchRequest, FetchResult};
 use wire::leaders::LeaderHints;
+use wire::list_offsets::EARLIEST;
 use wire::messages::*;
 use wire::primitives::Reader;
 use wire::produce::{self, ProduceRequest, ProduceResult};
@@ -23,7 +24,6 @@ use wire::{ApiKey, api_key::APIS};
 
 /// The seconds between two foreign records of a partition, and between two cleanings of its log.
 const UPKEEP_S: f64 = 0.04;
-const EARLIEST: i64 = -2;
 
 /// What the stub knows about the connection of a request.
 pub(super) struct Peer {

@@ -17,6 +17,9 @@ use runtime::{Slice, timer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use wire::WireError;
+use wire::list_offsets::{
+    EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
+};
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopic, ListOffsetsTopicResponse,
@@ -24,12 +27,6 @@ use wire::messages::{
 
 /// The isolation level `read_committed`.
 pub(crate) const READ_COMMITTED: i8 = 1;
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
-const MAX_TIMESTAMP: i64 = -3;
-const EARLIEST_LOCAL: i64 = -4;
-const LATEST_TIERED: i64 = -5;
-const EARLIEST_PENDING_UPLOAD: i64 = -6;
 /// The first version whose clients understand OFFSET_NOT_AVAILABLE (KIP-207).
 const NOT_AVAILABLE_SINCE: i16 = 5;
 

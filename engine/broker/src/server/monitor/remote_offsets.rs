@@ -9,6 +9,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
+use wire::list_offsets::{EARLIEST, LATEST};
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
@@ -16,10 +17,6 @@ use wire::messages::{
 /// The lookup of offsets and that of timestamps each end after this time, with the results
 /// that they have so far.
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
-/// The timestamp that requests the high watermark.
-const LATEST: i64 = -1;
-/// The timestamp that requests the log start offset.
-const EARLIEST: i64 = -2;
 /// The last version without tiered offsets, which every broker of a cluster supports.
 const LIST_OFFSETS_VERSION: i16 = 7;
 

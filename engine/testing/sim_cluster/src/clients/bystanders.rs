@@ -19,6 +19,7 @@ use runtime::timer::sleep;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
+use wire::list_offsets::EARLIEST_LOCAL;
 use wire::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalConfig,
     IncrementalConfigsResource,
@@ -47,8 +48,6 @@ const TOPICS: [(&str, Settings); 6] = [
 const SPANNED: [&str; 4] = ["tiered", "retained", "compacted", "plain"];
 const RESOURCE_TOPIC: i8 = 2;
 const RECORD_BYTES: usize = 600;
-/// The ListOffsets timestamp that requests the local log start offset.
-const EARLIEST_LOCAL: i64 = -4;
 
 /// The topics that the simulation must create, each with one partition.
 pub(crate) fn topics() -> [(&'static str, TopicSettings); 6] {

@@ -11,13 +11,11 @@ use std::rc::Rc;
 use wire::ApiKey;
 use wire::fetch::{self, FetchLimits};
 use wire::header::read_response_header;
+use wire::list_offsets::LATEST;
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 use wire::primitives::{Reader, put_count, put_no_tags, put_string};
-
-/// The ListOffsets timestamp for the latest offset.
-const LATEST: i64 = -1;
 
 /// The client's side of a fetch session.
 #[derive(Default)]

@@ -8,6 +8,7 @@ use admin::Outcome;
 use client::Settings;
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId, TopicId};
 use runtime::simulated::{Fault, Verb};
+use wire::list_offsets::LATEST;
 use wire::messages::*;
 
 #[test]
@@ -129,7 +130,6 @@ fn cluster_wide_default_is_described_for_brokers_and_topics() {
 
 #[test]
 fn list_offsets_returns_log_end_to_follower_and_high_watermark_to_consumer() {
-    const LATEST: i64 = -1;
     let mut run = calm();
     run.world.pause(run.members[1].machine, Duration::from_millis(200));
     let mut leader = run.peer_of(1);

@@ -6,13 +6,11 @@ use crate::ui::snapshot::{Group, Partition, Snapshot};
 use model::ErrorCode;
 use std::collections::BTreeMap;
 use wire::ApiKey;
+use wire::list_offsets::{EARLIEST, LATEST};
 use wire::messages::{
     ListGroupsRequest, ListGroupsResponse, ListOffsetsPartition, ListOffsetsRequest,
     ListOffsetsResponse, ListOffsetsTopic,
 };
-
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
 
 /// The responses of one broker. After a failure the broker gets no more requests in this sample.
 pub(super) struct Probe {
