@@ -114,6 +114,8 @@ impl SyncBehind {
             let Some(log) = weak.upgrade() else { continue };
             // A failure is reported by the directory's health, or by the log's next flush.
             let is_synced = left > max / 2
+                // A busy log must not wait for a long round of small ones.
+                && self.bytes.get() - counted <= max
                 && bytes >= self.bytes_max.get() / MIN_SYNC_DIVISOR
                 && Rc::clone(&log).sync_segments(log.journaled().0).await.is_ok();
             if is_synced {
