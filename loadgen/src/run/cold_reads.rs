@@ -19,8 +19,7 @@ use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 
-/// The ListOffsets timestamp that requests the local log start offset (KIP-405). The next constant
-/// is the first ListOffsets version that supports it.
+/// The first ListOffsets version that supports `EARLIEST_LOCAL` (KIP-405).
 const EARLIEST_LOCAL_VERSION: i16 = 8;
 const OFFSETS_POLL: Duration = Duration::from_millis(250);
 const POSITIONS_POLL: Duration = Duration::from_millis(2);

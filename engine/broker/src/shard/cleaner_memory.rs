@@ -2,6 +2,8 @@
 //!
 //! A compaction needs one pass for each map full of keys, so a small fixed share would multiply its
 //! work. One compaction may therefore use the whole budget, while the others wait in a queue.
+// A compaction takes the lock a few times, and no request ever does.
+#![allow(clippy::disallowed_types)]
 
 use runtime::timer;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

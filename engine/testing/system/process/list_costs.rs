@@ -9,7 +9,7 @@ use model::{BatchBuilder, Compression, Producer, TopicId};
 use runtime::fs::TemporaryDir;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex};
+use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 use testkit::{Broker, eventually};
 use wire::ApiKey::{self, *};
@@ -79,7 +79,7 @@ struct Cost {
 struct Round<'a> {
     broker: &'a Broker,
     client: Client,
-    store_reads: &'a Mutex<Vec<Instant>>,
+    store_reads: &'a Receiver<Instant>,
     /// The name of this round's topic, and the prefix of its other names.
     name: String,
     topic_id: TopicId,
@@ -118,10 +118,10 @@ impl Round<'_> {
 
     fn measure<T>(&mut self, key: ApiKey, send: impl FnOnce(&mut Client) -> T) -> T {
         let before = self.counters();
-        self.store_reads.lock().unwrap().clear();
+        self.store_reads.try_iter().for_each(drop);
         let response = send(&mut self.client);
         let after = self.counters();
-        let mut arrivals = self.store_reads.lock().unwrap().clone();
+        let mut arrivals = Vec::from_iter(self.store_reads.try_iter());
         // A read that arrives before an earlier one has ended cannot have waited for it.
         arrivals.dedup_by(|later, earlier| *later - *earlier < STORE_LATENCY);
         let (hops, fsyncs) = (after[0] - before[0], after[1] - before[1]);
@@ -584,20 +584,18 @@ impl Round<'_> {
 struct Fixture {
     broker: Broker,
     /// The arrival times of the store's ranged GET requests.
-    store_reads: Arc<Mutex<Vec<Instant>>>,
+    store_reads: Receiver<Instant>,
     _store: FakeThread,
     _dir: TemporaryDir,
 }
 
 impl Fixture {
     fn start() -> Self {
-        let (store, dir, store_reads) =
-            (FakeThread::start(), temporary(), Arc::<Mutex<Vec<_>>>::default());
-        let arrivals = Arc::clone(&store_reads);
+        let (store, dir, (arrivals, store_reads)) = (FakeThread::start(), temporary(), channel());
         store.with(|store| {
             store.set_faults(move |request| {
                 request.range.as_ref()?;
-                arrivals.lock().unwrap().push(Instant::now());
+                let _ = arrivals.send(Instant::now());
                 Some(Fault::Delay(STORE_LATENCY))
             });
         });
@@ -625,7 +623,7 @@ impl Fixture {
         let created: CreateTopicsResponse =
             client.call(&new!(CreateTopicsRequest { topics, timeout_ms: 30_000 }), 7);
         let (broker, store_reads, topic_id) =
-            (&self.broker, &*self.store_reads, created.topics[0].topic_id);
+            (&self.broker, &self.store_reads, created.topics[0].topic_id);
         let mut round = Round {
             broker,
             client,

@@ -5,7 +5,7 @@ use crate::common::transactional::Transactional;
 use crate::common::{BrokerExt, Client, backlog, batch, serve, temporary};
 use model::{BatchBuilder, Compression, Producer};
 use std::path::Path;
-use testkit::{Broker, eventually};
+use testkit::{Broker, Command, eventually};
 
 const MIB: u64 = 1024 * 1024;
 const PARTITIONS: i32 = 24;
@@ -60,7 +60,7 @@ fn start_after_a_crash_reads_a_bounded_part_of_the_logs_and_still_deduplicates()
     (0..ROUNDS).for_each(|sequence| _ = produce(&mut client, &idempotent(late, sequence)));
     eventually("a recent checkpoint", || {
         let checkpoint = dir.path().join("producer-checkpoint");
-        let mut inspect = std::process::Command::new(env!("CARGO_BIN_EXE_weir"));
+        let mut inspect = Command::new(env!("CARGO_BIN_EXE_weir"));
         let text = inspect.args(["inspect", "--details"]).arg(checkpoint).output().unwrap().stdout;
         let text = String::from_utf8(text).unwrap();
         let offsets =
