@@ -555,8 +555,8 @@ impl Shares<'_> {
     }
 
     /// The share coordinator's key for a group's partition.
-    pub(crate) fn key(group: &str, topic: TopicId, partition: i32) -> SharePartitionKey {
-        SharePartitionKey { group: group.to_owned(), topic, partition }
+    pub(crate) fn key(group: &Arc<str>, topic: TopicId, partition: i32) -> SharePartitionKey {
+        SharePartitionKey { group: Arc::clone(group), topic, partition }
     }
 
     /// This shard's current metadata image.
@@ -585,9 +585,9 @@ impl Shares<'_> {
     /// An element fails if this broker does not lead its partition.
     pub(crate) async fn counts(
         self,
-        wanted: Elements<(TopicPartition, String)>,
+        wanted: Elements<(TopicPartition, Arc<str>)>,
     ) -> Elements<(i64, ShareCounts)> {
-        let count = async |owner: Owner<'_>, id, group: String| {
+        let count = async |owner: Owner<'_>, id, group: Arc<str>| {
             owner.leader(id)?;
             let Some(shared) = owner.0.share_partitions.find(id, &group) else {
                 return Ok(Default::default());
@@ -699,8 +699,9 @@ impl Shares<'_> {
             if let Err(error) = step.await {
                 return vec![Err(error); starts.len()];
             }
-            let keyed =
-                starts.iter().map(|(_, id, start)| (maintenance::key_of(group, *id), *start));
+            let group = group.into();
+            let key = |id: &TopicPartition| Self::key(&group, id.topic_id, id.partition.0);
+            let keyed = starts.iter().map(|(_, id, start)| (key(id), *start));
             acquisition::reset_states(self.0, keyed.collect()).await
         };
         unless_failed(starts, reset).await
@@ -710,7 +711,8 @@ impl Shares<'_> {
     /// one topic and its partitions.
     pub(crate) async fn delete_states(self, topics: &[(&str, TopicId, &[i32])]) -> Elements<()> {
         let keys = topics.iter().flat_map(|(group, topic, partitions)| {
-            partitions.iter().map(|partition| Self::key(group, *topic, *partition))
+            let group = Arc::from(*group);
+            partitions.iter().map(move |partition| Self::key(&group, *topic, *partition))
         });
         let mut results = acquisition::delete_states(self.0, keys.collect()).await.into_iter();
         let deleted = topics.iter().map(|(group, topic, partitions)| {

@@ -14,6 +14,7 @@ use model::{BrokerId, ErrorCode, TopicId};
 use runtime::timer;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use wire::messages::{
     DeleteShareGroupStateRequest, DeleteShareGroupStateResponse, DeleteStatePartition,
@@ -246,13 +247,13 @@ async fn remotely<I, T: Clone>(
     elements: Vec<(SharePartitionKey, I)>,
     there: &impl AsyncFn(BrokerId, String, Requested<I>) -> Result<Reported<T>, ErrorCode>,
 ) -> Results<T> {
-    let for_group = async |group, elements: Vec<(SharePartitionKey, I)>| {
+    let for_group = async |group: Arc<str>, elements: Vec<(SharePartitionKey, I)>| {
         let (mut requested, mut order) = (Requested::new(), Vec::new());
         for (key, element) in elements {
             requested.entry(key.topic).or_default().push((key.partition, element));
             order.push((key.topic, key.partition));
         }
-        let reported = there(broker, group, requested).await;
+        let reported = there(broker, group.to_string(), requested).await;
         let result = |id| match reported.as_ref().map_err(|error| *error)?.get(&id) {
             // Kafka's coordinator returns this for a partition that it does not know yet. The error
             // would be fatal to a consumer.

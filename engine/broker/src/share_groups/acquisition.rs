@@ -34,6 +34,7 @@ use share_partition::{
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use storage::Read;
 
@@ -507,7 +508,7 @@ async fn forget_changed(
         let id = TopicPartition { topic_id: key.topic, partition: PartitionIndex(key.partition) };
         result.map(|()| (id, key.group))
     });
-    let forget = async |owner: &Rc<Shard>, id, group: String| {
+    let forget = async |owner: &Rc<Shard>, id, group: Arc<str>| {
         owner.share_partitions.remove(id, &group);
         Ok(())
     };

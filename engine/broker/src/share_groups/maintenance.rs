@@ -40,7 +40,7 @@ pub(crate) fn now_ms() -> u64 {
 
 /// The share coordinator's key for a group's partition.
 pub(crate) fn key_of(group: &str, id: TopicPartition) -> SharePartitionKey {
-    SharePartitionKey { group: group.to_owned(), topic: id.topic_id, partition: id.partition.0 }
+    SharePartitionKey { group: group.into(), topic: id.topic_id, partition: id.partition.0 }
 }
 
 /// Handles a state change: starts to persist it and to write dead letters, and wakes the waiting

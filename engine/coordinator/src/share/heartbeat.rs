@@ -201,8 +201,11 @@ impl GroupCoordinator {
             let known = group.and_then(|group| group.state_partitions.all.get(&topic));
             let start = if known.is_some() { 0 } else { -1 };
             let is_new = |index: &i32| known.is_none_or(|(_, known)| !known.contains(index));
-            let key =
-                |partition| SharePartitionKey { group: request.group_id.clone(), topic, partition };
+            let key = |partition| SharePartitionKey {
+                group: request.group_id.as_str().into(),
+                topic,
+                partition,
+            };
             new.extend((0..count).filter(is_new).map(|index| (key(index), start)));
         }
         new
@@ -223,8 +226,7 @@ impl GroupCoordinator {
         let mut initializing = Vec::new();
         for (topic, (_, added)) in &group.state_partitions.added {
             let has_grown = group.state_partitions.all[topic].1.len() > added.len();
-            let key =
-                |&partition| SharePartitionKey { group: id.to_owned(), topic: *topic, partition };
+            let key = |&partition| SharePartitionKey { group: id.into(), topic: *topic, partition };
             let there = added.iter().filter(|_| topics.name_of(*topic).is_some());
             initializing.extend(there.map(|index| (key(index), if has_grown { 0 } else { -1 })));
         }

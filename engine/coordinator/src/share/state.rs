@@ -1,12 +1,13 @@
 //! The persisted delivery state of a share-partition, and the key that identifies it.
 
 use model::TopicId;
+use std::sync::Arc;
 
 /// Identifies a share-partition: one topic partition as consumed by one share group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SharePartitionKey {
-    /// The share group id.
-    pub group: String,
+    /// The share group id. It can be long, so the keys of a request share it.
+    pub group: Arc<str>,
     /// The topic id.
     pub topic: TopicId,
     /// The partition index.

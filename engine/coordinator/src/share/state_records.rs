@@ -72,7 +72,7 @@ pub fn read(whole_key: &[u8], value: Option<&[u8]>) -> Result<ShareStateRecord, 
         return Ok(ShareStateRecord::Unknown);
     }
     let (group, topic) = (text(&mut reader, false)?, reader.topic_id()?);
-    let key = SharePartitionKey { group, topic, partition: reader.i32()? };
+    let key = SharePartitionKey { group: group.into(), topic, partition: reader.i32()? };
     let value = value.map(|value| read_value(number, value)).transpose()?;
     Ok(match number {
         SNAPSHOT => ShareStateRecord::Snapshot { key, value },

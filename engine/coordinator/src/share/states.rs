@@ -242,7 +242,7 @@ impl ShareStates {
             let to = ends.get(&(key.topic, key.partition)).copied().or(is_missing.then_some(0))?;
             let ends = state.batches.iter().map(|batch| batch.last_offset + 1);
             let from = Some(ends.fold(state.start_offset, i64::max)).filter(|from| *from > to)?;
-            let (group, topic) = (key.group.clone(), topic.to_owned());
+            let (group, topic) = (key.group.to_string(), topic.to_owned());
             Some((key.clone(), MovedBack { group, topic, partition: key.partition, from, to }))
         };
         let (keys, moved): (Vec<_>, Vec<_>) = self.states.iter().filter_map(rewound).unzip();
@@ -274,7 +274,7 @@ mod tests {
     const NOW: Now = Now { ms: 0, unix_ms: 1 };
 
     fn key() -> SharePartitionKey {
-        SharePartitionKey { group: "g".to_owned(), topic: TopicId([1; 16]), partition: 2 }
+        SharePartitionKey { group: "g".into(), topic: TopicId([1; 16]), partition: 2 }
     }
 
     fn batch(first_offset: i64, last_offset: i64, delivery_state: i8) -> DeliveryBatch {

@@ -196,7 +196,7 @@ fn add_share_groups(
             };
             for (_, CommittedOffset { partition, offset, .. }) in starts {
                 let key = SharePartitionKey {
-                    group: group.to_owned(),
+                    group: group.into(),
                     topic: topic.id,
                     partition: *partition,
                 };

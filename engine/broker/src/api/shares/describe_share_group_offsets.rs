@@ -8,6 +8,7 @@ use auth::acl::Operation;
 use metadata::image::MetadataImage;
 use model::{ErrorCode, TopicId, TopicPartition};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use wire::WireError;
 use wire::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ShareOffsetsGroup,
@@ -15,7 +16,7 @@ use wire::messages::{
 };
 
 /// A group's share partition, and its entry in the response.
-type Entry<'a> = (&'a str, TopicPartition, &'a mut ShareOffsetsPartition);
+type Entry<'a> = (Arc<str>, TopicPartition, &'a mut ShareOffsetsPartition);
 
 pub(crate) async fn handle(
     groups: Groups<'_>,
@@ -56,8 +57,12 @@ pub(crate) async fn handle(
         });
     }
     let all = response.groups.iter_mut().flat_map(|group| {
-        let id = group.group_id.as_str();
-        group.topics.iter_mut().flat_map(|topic| &mut topic.partitions).map(move |it| (id, it))
+        let id = Arc::<str>::from(group.group_id.as_str());
+        group
+            .topics
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions)
+            .map(move |it| (Arc::clone(&id), it))
     });
     let entries = all.zip(with_state).filter_map(|((group, entry), id)| Some((group, id?, entry)));
     let entries = add_offsets(shares, partitions, entries.collect()).await;
@@ -156,7 +161,7 @@ async fn add_offsets<'a>(
 }
 
 async fn add_counts(shares: Shares<'_>, entries: Vec<Entry<'_>>) {
-    let wanted = entries.iter().map(|(group, id, _)| Ok((*id, (*group).to_owned())));
+    let wanted = entries.iter().map(|(group, id, _)| Ok((*id, Arc::clone(group))));
     let counts = shares.counts(wanted.collect()).await;
     for ((.., entry), counts) in entries.into_iter().zip(counts) {
         if let Ok((in_flight, counts)) = counts {

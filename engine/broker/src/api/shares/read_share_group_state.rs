@@ -17,10 +17,11 @@ pub(crate) async fn handle(
     size: &mut ResponseSize,
 ) -> Result<ReadShareGroupStateResponse, WireError> {
     let body = read::<ReadShareGroupStateRequest>(request)?;
+    let group = body.group_id.as_str().into();
     size.add(body.topics.iter().map(|topic| 40 * topic.partitions.len()).sum()).await?;
     let read = async |allowance: Allowance| {
         let keyed = body.topics.iter().flat_map(|topic| {
-            let key = |partition| Shares::key(&body.group_id, topic.topic_id, partition);
+            let key = |partition| Shares::key(&group, topic.topic_id, partition);
             topic.partitions.iter().map(move |one| (key(one.partition), one.leader_epoch))
         });
         let found = shares.step_each(keyed, move |states, key, now, leader_epoch| {

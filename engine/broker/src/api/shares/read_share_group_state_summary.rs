@@ -15,8 +15,9 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<ReadShareGroupStateSummaryResponse, WireError> {
     let body = read::<ReadShareGroupStateSummaryRequest>(request)?;
+    let group = body.group_id.as_str().into();
     let keyed = body.topics.iter().flat_map(|topic| {
-        let key = |partition| Shares::key(&body.group_id, topic.topic_id, partition);
+        let key = |partition| Shares::key(&group, topic.topic_id, partition);
         topic.partitions.iter().map(move |one| (key(one.partition), ()))
     });
     let found = shares.step_each(keyed, |states, key, _, ()| {

@@ -17,8 +17,9 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<WriteShareGroupStateResponse, WireError> {
     let body = read::<WriteShareGroupStateRequest>(request)?;
+    let group = body.group_id.as_str().into();
     let keyed = body.topics.iter().flat_map(|topic| {
-        let key = |partition| Shares::key(&body.group_id, topic.topic_id, partition);
+        let key = |partition| Shares::key(&group, topic.topic_id, partition);
         topic.partitions.iter().map(move |one| (key(one.partition), update_of(one)))
     });
     let done = shares.write_each(keyed, |states, key, now, update| states.write(now, key, &update));

@@ -127,7 +127,7 @@ async fn put_share_group(
     put_entry(&mut writer.content, &OffsetsEntry::ShareGroup(group.to_owned()));
     let keys = states.iter().flat_map(|(topic, partitions)| {
         let key = |partition: &i32| SharePartitionKey {
-            group: group.to_owned(),
+            group: group.into(),
             topic: *topic,
             partition: *partition,
         };
