@@ -3,7 +3,6 @@
 //! Handlers use these views instead of the shard, so they need not know which shard owns what.
 
 use crate::api::authorizer::Authorizer;
-use crate::api::record_deletion::{self, Deletion};
 use crate::cluster::forward;
 use crate::cluster::{node_probe, peers};
 use crate::coordinators::groups::{self, partition_for_group};
@@ -14,6 +13,7 @@ use crate::metadata::{standalone_controller, topics};
 use crate::network::request::{Request, ResponseTo};
 use crate::partitions::hosted_partition::{HostedPartition, MarkerOrigin};
 use crate::remote_storage::lookup;
+use crate::remote_storage::record_deletion::{self, Deletion};
 use crate::replication::log_dir_mover;
 use crate::shard::lists::{CONCURRENT_READS, in_groups, unless_failed};
 use crate::shard::moves::ReplicaUsage;

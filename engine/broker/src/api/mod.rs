@@ -11,7 +11,6 @@ pub(crate) mod data;
 pub(crate) mod dispatch;
 pub(crate) mod groups;
 pub(crate) mod mail;
-mod record_deletion;
 mod request_log;
 pub(crate) mod security;
 pub(crate) mod shares;

@@ -6,7 +6,7 @@
 
 mod aborted_list;
 mod agreement;
-pub(crate) mod awaited_upload;
+mod awaited_upload;
 mod bootstrap;
 mod buffering;
 mod compaction;
@@ -22,6 +22,7 @@ pub(crate) mod metrics;
 pub(crate) mod purged_input;
 mod reader;
 pub(crate) mod reads;
+pub(crate) mod record_deletion;
 mod rollback;
 mod sole_process;
 pub(crate) mod state_snapshots;

@@ -2,9 +2,9 @@
 //! ISR members.
 
 use crate::api::context::{Elements, Partitions};
-use crate::api::record_deletion::Deletion;
 use crate::api::request_log::admin_change;
 use crate::network::request::Request;
+use crate::remote_storage::record_deletion::Deletion;
 use crate::shard::response::read;
 use auth::acl::Operation;
 use config::logging::event;

@@ -1,4 +1,5 @@
-//! Carries out a DeleteRecords request on the shard that owns its partitions.
+//! Carries out a DeleteRecords request on the shard that owns its partitions. A tiered partition
+//! first uploads the records that a restore may need.
 
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::remote_storage::awaited_upload::{UPLOAD_TIMEOUT, upload_below};
@@ -37,7 +38,7 @@ impl Deletion {
 
 /// Deletes records on the leaders, and wakes the followers. Returns the deleted offsets of each
 /// partition, which end at its new log start offset.
-pub(super) async fn delete(
+pub(crate) async fn delete(
     owner: Rc<Shard>,
     deletions: Vec<(TopicPartition, Deletion)>,
 ) -> Vec<Result<Range<Offset>, ErrorCode>> {
