@@ -48,11 +48,8 @@ pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Ou
             forwarded_errors::count(&shard.node.apis, other, version, &outcome);
             Ok(outcome)
         }
-        // A change is logged after it was made, also if the client has disconnected meanwhile.
         other if other.api().effect == Effect::Admin => {
-            let here = Rc::clone(&shard);
-            let change = Box::pin(async move { control(&here, other, &request).await });
-            shard.complete(change).await
+            Box::pin(change(&shard, other, request)).await
         }
         other => Box::pin(control(&shard, other, &request)).await,
     };
@@ -69,6 +66,13 @@ pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Ou
         shard.node.apis.on_completed(shard.id(), key, started);
     }
     outcome
+}
+
+/// Serves an administrator's change. It is logged after it was made, so it continues if the client
+/// disconnects.
+async fn change(shard: &Rc<Shard>, key: ApiKey, request: Request) -> Result<Outcome, WireError> {
+    let here = Rc::clone(shard);
+    shard.complete(async move { control(&here, key, &request).await }).await
 }
 
 /// Serves the APIs outside the hot path. Each handler gets only the contexts that it needs.

@@ -96,15 +96,7 @@ impl ProducerState {
     /// (`Producers::uncertain_range`).
     pub(crate) async fn recover(log: &Log, name: &str, limit: usize, entry: Option<Entry>) -> Self {
         let (start, end) = (log.log_start(), log.log_end());
-        let Restored {
-            mut producers,
-            from,
-            entry,
-            saved_to,
-            saved_changes,
-            saved_crc,
-            unsaved_bytes,
-        } = Restored::load(log, name, entry).await;
+        let Restored { mut producers, from, entry, saved } = Restored::load(log, name, entry).await;
         let was_unsure = producers.uncertain_range().is_some();
         producers.set_limit(limit);
         if from < start {
@@ -146,18 +138,15 @@ impl ProducerState {
         producers.on_written(end);
         producers.on_high_watermark(end);
         producers.on_log_start(start);
+        let entry = entry.filter(|entry| entry.bookmark.at.offset == from);
         let state = Self {
             producers: RefCell::new(producers),
             in_doubt: Cell::new(in_doubt),
-            unsaved_bytes: Cell::new(unsaved_bytes + read),
-            saved_to: Cell::new(saved_to),
-            saved_changes: Cell::new(saved_changes),
-            saved_crc: Cell::new(saved_crc),
-            checkpointed: CheckpointedState::recovered(
-                entry.filter(|it| it.bookmark.at.offset == from),
-                read,
-            )
-            .into(),
+            unsaved_bytes: Cell::new(saved.unsaved_bytes + read),
+            saved_to: Cell::new(saved.to),
+            saved_changes: Cell::new(saved.changes),
+            saved_crc: Cell::new(saved.crc),
+            checkpointed: CheckpointedState::recovered(entry, read).into(),
             ..Self::default()
         };
         if was_unsure {

@@ -19,10 +19,18 @@ pub(super) struct Restored {
     pub(super) from: Offset,
     /// The entry of the directory's checkpoint, if the log has its bookmark.
     pub(super) entry: Option<Entry>,
-    /// These fields describe the partition's own file, as in `ProducerState`.
-    pub(super) saved_to: Offset,
-    pub(super) saved_changes: u64,
-    pub(super) saved_crc: u32,
+    pub(super) saved: OwnFile,
+}
+
+/// How the partition's own snapshot file relates to the restored state.
+pub(super) struct OwnFile {
+    /// The offset that the file covers.
+    pub(super) to: Offset,
+    /// The restored state's count of changes if the file has the same state, and otherwise another.
+    pub(super) changes: u64,
+    /// The file's CRC, or 0 without a valid file.
+    pub(super) crc: u32,
+    /// The bytes between the file's state and the restored one.
     pub(super) unsaved_bytes: u64,
 }
 
@@ -50,16 +58,19 @@ impl Restored {
             .as_ref()
             .filter(continues)
             .and_then(|entry| Some((Producers::decode(&entry.snapshot)?, entry.unsaved_bytes)));
-        let (saved_to, mut saved_changes) = (from, producers.changes());
-        let ((producers, from), unsaved_bytes) = match newer {
-            Some(((newer, to), unsaved_bytes)) => {
-                let is_saved = newer.encode(to) == producers.encode(to);
-                saved_changes = if is_saved { newer.changes() } else { u64::MAX };
-                ((newer, to), unsaved_bytes)
-            }
-            None => ((producers, from), 0),
+        let changes = producers.changes();
+        let saved = OwnFile { to: from, changes, crc: saved_crc, unsaved_bytes: 0 };
+        let Some(((newer, to), unsaved_bytes)) = newer else {
+            return Self { producers, from, entry, saved };
         };
-        Self { producers, from, entry, saved_to, saved_changes, saved_crc, unsaved_bytes }
+        let is_saved = newer.encode(to) == producers.encode(to);
+        let changes = if is_saved { newer.changes() } else { u64::MAX };
+        Self {
+            producers: newer,
+            from: to,
+            entry,
+            saved: OwnFile { changes, unsaved_bytes, ..saved },
+        }
     }
 }
 

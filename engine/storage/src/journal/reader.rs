@@ -33,6 +33,13 @@ impl<'a> Reader<'a> {
         Ok(Self { path, file, file_bytes, scanner, window: None, readable: None })
     }
 
+    /// Reads nothing after the frames that an earlier scan has found. A corrupt file is read whole,
+    /// because its last block may be needed to identify it.
+    pub(super) fn within(self, scan: &Scan) -> Self {
+        let end = if scan.corrupt.is_empty() { scan.end } else { usize::MAX };
+        Self { file_bytes: self.file_bytes.min(end), ..self }
+    }
+
     /// Scans only the first frames: the snapshot, and the marks that directly follow it. The scan
     /// has no frames if the first is invalid or unreadable.
     pub(super) async fn skim(self) -> Result<Scan, StorageError> {

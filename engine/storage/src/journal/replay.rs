@@ -403,10 +403,7 @@ async fn replay_shard(
                 found.partitions.entry(*partition).or_default().pending_truncation = None;
             }
         }
-        let mut reader = Reader::open(path, wanted.is_none())?;
-        if scan.corrupt.is_empty() {
-            reader.file_bytes = reader.file_bytes.min(scan.end);
-        }
+        let mut reader = Reader::open(path, wanted.is_none())?.within(scan);
         while reader.scanner.scan.end < scan.end {
             let (at, frame, bytes) = reader.next().await?.ok_or_else(|| changed(path, scan.end))?;
             let is_last = number + 1 == used.len() && at + frame.bytes == scan.end;

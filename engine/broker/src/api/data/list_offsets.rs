@@ -10,7 +10,7 @@ use crate::shard::response::read;
 use auth::acl::Operation;
 use config::logging::warning_of;
 use metadata::broker_settings::REMOTE_LOOKUP_TIMEOUT;
-use model::{ErrorCode, Offset};
+use model::{ErrorCode, Offset, TopicPartition};
 use remote_storage::failure::Failure;
 use runtime::clock::{self, Nanos};
 use runtime::{Slice, timer};
@@ -74,17 +74,9 @@ pub(crate) async fn handle(
         authorized.push(may.is_ok());
         slice.yield_if_over().await;
     }
-    let found =
-        held.look_up_each(lookups, async move |owner, id, requested: ListOffsetsPartition| match (
-            owner.leader(id),
-            requested.timestamp,
-        ) {
-            (_, EARLIEST_LOCAL) if asks_any_replica => Ok(local_start(&*owner.replica(id)?)),
-            (Err(ErrorCode::NotLeaderOrFollower), LATEST) if asks_any_replica => {
-                Ok(log_end(&*owner.replica(id)?))
-            }
-            (hosted, _) => Ok(look_up_until(owner, &*hosted?, requested, reader, deadline).await),
-        });
+    let found = held.look_up_each(lookups, async move |owner, id, requested| {
+        look_up_in(owner, id, requested, reader, asks_any_replica, deadline).await
+    });
     let mut found = found.await.into_iter();
     let topic = |(topic, is_authorized): (ListOffsetsTopic, bool)| {
         let partitions = topic.partitions.iter().zip(&mut found).map(|(requested, found)| {
@@ -151,17 +143,24 @@ fn refused(error: ErrorCode) -> ListOffsetsPartitionResponse {
 
 /// Looks up the requested offset of one partition. If the lookup may wait for the object store, it
 /// fails with REQUEST_TIMED_OUT at `deadline`.
-async fn look_up_until(
+async fn look_up_in(
     owner: Owner<'_>,
-    hosted: &HostedPartition,
+    id: TopicPartition,
     requested: ListOffsetsPartition,
     reader: (bool, bool),
+    asks_any_replica: bool,
     deadline: Nanos,
-) -> ListOffsetsPartitionResponse {
-    let may_wait = hosted.tier.start().is_some() || owner.is_tiered(hosted);
-    let found =
-        timer::before(may_wait.then_some(deadline), look_up(owner, hosted, requested, reader));
-    found.await.unwrap_or_else(|| refused(ErrorCode::RequestTimedOut))
+) -> Result<ListOffsetsPartitionResponse, ErrorCode> {
+    let hosted = match (owner.leader(id), requested.timestamp) {
+        (_, EARLIEST_LOCAL) if asks_any_replica => return Ok(local_start(&*owner.replica(id)?)),
+        (Err(ErrorCode::NotLeaderOrFollower), LATEST) if asks_any_replica => {
+            return Ok(log_end(&*owner.replica(id)?));
+        }
+        (hosted, _) => hosted?,
+    };
+    let may_wait = hosted.tier.start().is_some() || owner.is_tiered(&hosted);
+    let found = look_up(owner, &hosted, requested, reader);
+    timer::before(may_wait.then_some(deadline), found).await.ok_or(ErrorCode::RequestTimedOut)
 }
 
 async fn look_up(
