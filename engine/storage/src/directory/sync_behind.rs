@@ -135,6 +135,7 @@ impl SyncBehind {
 
 #[cfg(test)]
 mod tests {
+    use crate::write_policy::SharedPolicy;
     use crate::{Log, LogDir, TailCache};
     use model::record_batch::BatchBuilder;
     use model::{
@@ -143,32 +144,45 @@ mod tests {
     use runtime::simulated::{Disk, Simulation};
     use runtime::{Io, Runtime, fs, timer};
     use std::path::Path;
+    use std::rc::Rc;
     use std::sync::Arc;
     use std::time::Duration;
 
+    /// A shard's view of the directory, with a limit of 200,000 unsynced bytes.
+    fn home(policy: &Arc<SharedPolicy>, shard: usize) -> Rc<LogDir> {
+        let data = Path::new("/d");
+        fs::create_dir_all(&data.join("partitions")).unwrap();
+        let home = LogDir::new(data, true, &TailCache::new(8 << 20), None, Arc::default());
+        home.share_policy(policy, shard);
+        home.set_unsynced_bytes_max(200_000);
+        home
+    }
+
+    fn log_of(home: &Rc<LogDir>, number: i32) -> Rc<Log> {
+        let id = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(number) };
+        Log::create(home, id, LogSettings::default()).unwrap()
+    }
+
+    async fn append(log: &Log, bytes: usize) {
+        let mut builder = BatchBuilder::default();
+        builder.begin(0);
+        builder.push(0, None, Some(&vec![7; bytes]), &[]);
+        let bytes = builder.finish(Compression::None).to_vec();
+        let batch = RecordBatch::validate_produced(&bytes, 1 << 20).unwrap();
+        log.append(batch, log.log_end(), LeaderEpoch(1)).unwrap();
+        log.flush(false).await.unwrap();
+    }
+
+    fn simulate(body: impl Future<Output = ()> + 'static) {
+        let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
+        machine.block_on(body).unwrap();
+    }
+
     #[test]
     fn unsynced_bytes_are_bounded_without_requested_fsyncs() {
-        let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
-        let body = async {
-            let data = Path::new("/d");
-            fs::create_dir_all(&data.join("partitions")).unwrap();
-            let home = LogDir::new(data, true, &TailCache::new(8 << 20), None, Arc::default());
-            home.set_unsynced_bytes_max(200_000);
-            let log_of = |number| {
-                let partition = PartitionIndex(number);
-                let id = TopicPartition { topic_id: TopicId([1; 16]), partition };
-                Log::create(&home, id, LogSettings::default()).unwrap()
-            };
-            let (large, small) = (log_of(0), log_of(1));
-            let append = async |log: &Log, bytes: usize| {
-                let mut builder = BatchBuilder::default();
-                builder.begin(0);
-                builder.push(0, None, Some(&vec![7; bytes]), &[]);
-                let bytes = builder.finish(Compression::None).to_vec();
-                let batch = RecordBatch::validate_produced(&bytes, 1 << 20).unwrap();
-                log.append(batch, log.log_end(), LeaderEpoch(1)).unwrap();
-                log.flush(false).await.unwrap();
-            };
+        simulate(async {
+            let home = home(&Arc::default(), 0);
+            let (large, small) = (log_of(&home, 0), log_of(&home, 1));
             append(&small, 1_000).await;
             for _ in 0..9 {
                 append(&large, 20_000).await;
@@ -182,7 +196,21 @@ mod tests {
                 assert!(unsynced <= 10, "{unsynced} batches of 20,000 bytes are not synced");
             }
             assert!(small.flushed().durable.0 == 0, "a log with few unsynced bytes is not fsynced");
-        };
-        machine.block_on(body).unwrap();
+        });
+    }
+
+    #[test]
+    fn unsynced_bytes_of_a_directory_grow_neither_with_its_shards_nor_with_its_logs() {
+        simulate(async {
+            let policy = Arc::default();
+            let homes = [0, 1, 2, 3].map(|shard| home(&policy, shard));
+            let logs = Vec::from_iter((0..400).map(|at| log_of(&homes[at as usize / 100], at)));
+            for log in &logs {
+                append(log, 1_400).await;
+            }
+            timer::sleep(Duration::from_secs(5)).await;
+            let unsynced = logs.iter().filter(|log| log.flushed().durable.0 == 0).count();
+            assert!(unsynced * 1_400 <= 300_000, "{unsynced} logs are not synced");
+        });
     }
 }
