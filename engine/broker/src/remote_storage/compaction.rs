@@ -153,7 +153,7 @@ async fn advance(
     {
         let (shard, offsets) = (leader.shard, limit.since(leader.head().dirty_start()).max(0));
         let (wanted, budget) = (KeyMap::bytes_for(offsets as u64), shard.cleaner_map_bytes());
-        let claim = || shard.node.remote_cleaner_memory.claim(wanted, budget);
+        let claim = || shard.node.key_maps.remote.claim(wanted, budget);
         let memory = job.memory.get_or_insert_with(claim);
         if !memory.is_granted() {
             return Ok(true);

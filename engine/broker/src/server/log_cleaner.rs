@@ -48,7 +48,7 @@ async fn compact_due(shard: &Rc<Shard>) -> bool {
     due.sort_by(|a, b| b.0.total_cmp(&a.0));
     for &(_, id, offsets) in &due {
         let (wanted, budget) = (KeyMap::bytes_for(offsets), shard.cleaner_map_bytes());
-        let memory = shard.node.cleaner_memory.claim(wanted, budget);
+        let memory = shard.node.key_maps.local.claim(wanted, budget);
         memory.until_granted().await;
         // The partition or its settings may have changed during the earlier compactions.
         if let Some(Candidate { hosted, rules, .. }) = candidate(shard, id).await

@@ -642,9 +642,8 @@ async fn start(mut config: Config, resources: &mut HostResources) -> Result<Star
     let (dirs, shared) = watched(found_dirs, &config, resources);
     let embedded =
         start_controller(&mut config, controller, &own_cluster_id, &owner, &mut resources.threads)?;
-    let served = config.listeners.iter().zip(&addresses);
-    let open_files =
-        OpenFiles::divide(resources.open_files, dirs.len(), shards, config.connections_max);
+    let (served, files) = (config.listeners.iter().zip(&addresses), resources.open_files);
+    let open_files = OpenFiles::divide(files, dirs.len(), shards, config.connections_max);
     let controller = embedded.as_ref().map(EmbeddedController::handle);
     let node = Node {
         security: security_counts(&config, controller.as_deref()).into(),
@@ -672,8 +671,7 @@ async fn start(mut config: Config, resources: &mut HostResources) -> Result<Star
         peer_defaults: SharedPeerDefaults::default(),
         data_connections: AtomicUsize::new(0),
         spare_results: Spares::new(8 * shards),
-        cleaner_memory: Default::default(),
-        remote_cleaner_memory: Default::default(),
+        key_maps: Default::default(),
         cache_budget: Arc::default(),
         request_budgets: RequestBudgets::of_broker(config.queued_request_bytes_max, shards),
         response_budget: ResponseBudget::new(config.queued_response_bytes_max),

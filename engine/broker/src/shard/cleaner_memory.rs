@@ -12,6 +12,14 @@ use std::time::Duration;
 /// Another shard cannot wake a waiting compaction, so that checks the queue at this interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The broker's memory for key maps. A slow store must not stop the log cleaners, so compaction in
+/// the bucket has a budget of its own.
+#[derive(Default)]
+pub(crate) struct KeyMaps {
+    pub(crate) local: CleanerMemory,
+    pub(crate) remote: CleanerMemory,
+}
+
 /// The key maps that are in use or waited for.
 #[derive(Clone, Default)]
 pub(crate) struct CleanerMemory(Arc<Mutex<Queue>>);

@@ -81,22 +81,32 @@ pub(crate) async fn in_groups<K: Ord, I, T>(
     mut key_of: impl FnMut(&I) -> K,
     work: impl AsyncFn(K, Vec<I>) -> Vec<T>,
 ) -> Vec<T> {
-    let mut groups: BTreeMap<K, (usize, Vec<I>)> = BTreeMap::new();
+    let (mut keys, mut counts) = (BTreeMap::new(), Vec::new());
     let (mut numbers, mut slice) = (Vec::with_capacity(elements.len()), Slice::begin());
-    for element in elements {
-        let count = groups.len();
-        let (number, members) = groups.entry(key_of(&element)).or_insert((count, Vec::new()));
-        members.push(element);
-        numbers.push(*number);
+    for element in &elements {
+        let number = *keys.entry(key_of(element)).or_insert_with(|| {
+            counts.push(0);
+            counts.len() - 1
+        });
+        counts[number] += 1;
+        numbers.push(number as u32);
         if numbers.len().is_multiple_of(CLOCK_CHECK_ELEMENTS) {
             slice.yield_if_over().await;
         }
     }
-    let mut groups = Vec::from_iter(groups);
-    groups.sort_by_key(|(_, (number, _))| *number);
-    let run = async |(key, (_, members))| work(key, members).await.into_iter();
+    if counts.len() == 1
+        && let Some((key, _)) = keys.pop_first()
+    {
+        return work(key, elements).await;
+    }
+    let mut keys = Vec::from_iter(keys);
+    keys.sort_unstable_by_key(|(_, number)| *number);
+    let group = |(key, number): (K, usize)| (key, Vec::with_capacity(counts[number]));
+    let mut groups = Vec::from_iter(keys.into_iter().map(group));
+    numbers.iter().zip(elements).for_each(|(number, it)| groups[*number as usize].1.push(it));
+    let run = async |(key, members)| work(key, members).await.into_iter();
     let mut results = overlap(groups, limit, run).await;
-    let next = |number: usize| results[number].next().expect("each element has a result");
+    let next = |number: u32| results[number as usize].next().expect("each element has a result");
     numbers.into_iter().map(next).collect()
 }
 
@@ -106,11 +116,20 @@ pub(crate) async fn unless_failed<I, T, E>(
     elements: Vec<Result<I, E>>,
     work: impl AsyncFnOnce(Vec<I>) -> Vec<Result<T, E>>,
 ) -> Vec<Result<T, E>> {
-    let mut valid = Vec::with_capacity(elements.len());
-    let checked = Vec::from_iter(elements.into_iter().map(|it| it.map(|it| valid.push(it))));
-    let mut results = if valid.is_empty() { Vec::new() } else { work(valid).await }.into_iter();
-    let mut next = |()| results.next().expect("each element has a result");
-    checked.into_iter().map(|it| it.and_then(&mut next)).collect()
+    let (mut errors, count) = (Vec::new(), elements.len());
+    let keep = |(index, it): (usize, Result<I, E>)| it.map_err(|it| errors.push((index, it))).ok();
+    // The standard library reuses the vector.
+    let valid = Vec::from_iter(elements.into_iter().enumerate().filter_map(keep));
+    let results = if valid.is_empty() { Vec::new() } else { work(valid).await };
+    if errors.is_empty() {
+        return results;
+    }
+    let (mut results, mut errors) = (results.into_iter(), errors.into_iter().peekable());
+    let next = |index| match errors.next_if(|(failed, _)| *failed == index) {
+        Some((_, error)) => Err(error),
+        None => results.next().expect("each element has a result"),
+    };
+    (0..count).map(next).collect()
 }
 
 impl Shard {

@@ -18,7 +18,7 @@ use crate::observe::shadow_counts::ShadowCounts;
 use crate::observe::stages::StageTimes;
 use crate::partitions::hosted_partition::Role;
 use crate::quotas::meters::Meters;
-use crate::shard::cleaner_memory::CleanerMemory;
+use crate::shard::cleaner_memory::KeyMaps;
 use crate::shard::produce_results::Results;
 use crate::shard::producer_ids::ProducerIdAuthority;
 use crate::shard::remote_storage::RemoteNode;
@@ -104,11 +104,7 @@ pub(crate) struct Node {
     pub(crate) data_connections: AtomicUsize,
     pub(crate) spare_results: Spares<Results>,
     pub(crate) cache_budget: Arc<CacheBudget>,
-    /// The key maps of the log cleaners.
-    pub(crate) cleaner_memory: CleanerMemory,
-    /// The key maps of compaction in the bucket. A slow store must not stop the log cleaners, so
-    /// these have a budget of their own.
-    pub(crate) remote_cleaner_memory: CleanerMemory,
+    pub(crate) key_maps: KeyMaps,
     pub(crate) request_budgets: RequestBudgets<Arc<SharedBudget>>,
     pub(crate) response_budget: Arc<ResponseBudget>,
     pub(crate) fetch_memory: Arc<FetchMemory>,

@@ -35,7 +35,8 @@ pub(crate) async fn describe_each<G: GroupDescription>(
     size: &mut ResponseSize,
     show: impl Fn(&GroupCoordinator, &str, StepContext<'_>) -> G + Copy + Send + 'static,
 ) -> Result<Vec<G>, WireError> {
-    let (ids, mut checked) = (distinct(ids).await, Vec::new());
+    let ids = distinct(ids).await;
+    let mut checked = Vec::with_capacity(ids.len());
     for id in &ids {
         size.add(ENTRY_BYTES + id.len()).await?;
         let is_valid = G::ALLOWS_EMPTY_ID || !id.is_empty();
@@ -45,14 +46,15 @@ pub(crate) async fn describe_each<G: GroupDescription>(
     let describe = async |allowance: Allowance| {
         let wanted = checked.iter().map(|id| id.map(|id| (id.clone(), ()))).collect();
         let found = groups.step_each(wanted, move |here, coordinator, id, ()| {
-            allowance.spend(|| show(coordinator, &id, here), G::bytes)
+            // A box keeps the list small on its way from the shards.
+            allowance.spend(|| Box::new(show(coordinator, &id, here)), |group| group.bytes())
         });
         found.await
     };
     let found = size.add_built(describe).await?;
     let (mut shown, mut slice) = (Vec::with_capacity(ids.len()), Slice::begin());
     for (id, found) in ids.into_iter().zip(found) {
-        let found = found.and_then(|it| authorizer.describe_topics(it.topics()).map(|()| it));
+        let found = found.and_then(|it| authorizer.describe_topics(it.topics()).map(|()| *it));
         let mut group = found.unwrap_or_else(|error| {
             let mut group = G::default();
             *group.head().0 = error.code();

@@ -7,6 +7,7 @@ use crate::shard::response::read;
 use auth::acl::Operation;
 use config::logging::event;
 use metadata::features::SHARE_GROUPS;
+use metadata::image::MetadataImage;
 use model::{ErrorCode, TopicId};
 use runtime::Slice;
 use wire::WireError;
@@ -27,26 +28,8 @@ pub(crate) async fn handle(
     if let Err(error) = is_on.and(authorizer.group(Operation::Read, &body.group_id)) {
         return Ok(AlterShareGroupOffsetsResponse { error_code: error.code(), ..response });
     }
-    let image = groups.image();
-    let is_there = |topic: &AlterShareOffsetsTopic| {
-        let mut indexes = topic.partitions.iter().map(|partition| partition.partition_index);
-        indexes.any(|index| image.has(&topic.topic_name, index))
-    };
-    let (mut slice, mut any_is_there) = (Slice::begin(), false);
-    for topic in &body.topics {
-        any_is_there |= is_there(topic);
-        slice.yield_if_over().await; // A request may name very many unknown topics.
-    }
-    let created = match body.group_id.as_str() {
-        "" => Err(ErrorCode::InvalidGroupId),
-        group if any_is_there => shares.ensure_empty_group(group).await,
-        // No requested partition exists, so the group is not created.
-        group => match shares.check_empty(group).await {
-            Err(ErrorCode::GroupIdNotFound) if shares.could_be_share_group(group).await => Ok(()),
-            other => other.map(drop),
-        },
-    };
-    if let Err(error) = created {
+    let (image, mut slice) = (groups.image(), Slice::begin());
+    if let Err(error) = prepare_group(shares, &image, &body).await {
         response.error_code = error.code();
         response.error_message = Some(error.meaning().to_owned());
         return Ok(response);
@@ -89,6 +72,32 @@ pub(crate) async fn handle(
         });
     }
     Ok(response)
+}
+
+/// Checks that the group is empty, and creates it if necessary.
+async fn prepare_group(
+    shares: Shares<'_>,
+    image: &MetadataImage,
+    body: &AlterShareGroupOffsetsRequest,
+) -> Result<(), ErrorCode> {
+    let is_there = |topic: &AlterShareOffsetsTopic| {
+        let mut indexes = topic.partitions.iter().map(|partition| partition.partition_index);
+        indexes.any(|index| image.has(&topic.topic_name, index))
+    };
+    let (mut slice, mut any_is_there) = (Slice::begin(), false);
+    for topic in &body.topics {
+        any_is_there |= is_there(topic);
+        slice.yield_if_over().await; // A request may name very many unknown topics.
+    }
+    match body.group_id.as_str() {
+        "" => Err(ErrorCode::InvalidGroupId),
+        group if any_is_there => shares.ensure_empty_group(group).await,
+        // No requested partition exists, so the group is not created.
+        group => match shares.check_empty(group).await {
+            Err(ErrorCode::GroupIdNotFound) if shares.could_be_share_group(group).await => Ok(()),
+            other => other.map(drop),
+        },
+    }
 }
 
 fn log_reset(request: &Request, group: &str, (topic, index): (&str, i32), offset: i64) {

@@ -19,7 +19,7 @@ pub(crate) async fn handle(
     let body = read::<DescribeTransactionsRequest>(request)?;
     let (ids, authorizer) =
         (distinct(body.transactional_ids).await, transactions.authorizer(request));
-    let mut wanted = Vec::new();
+    let mut wanted = Vec::with_capacity(ids.len());
     for id in &ids {
         size.add(50 + id.len()).await?;
         wanted
@@ -27,13 +27,13 @@ pub(crate) async fn handle(
     }
     let describe = async |allowance: Allowance| {
         let found = transactions.step_each(wanted.clone(), move |coordinator, _, id, ()| {
-            allowance.spend(|| coordinator.describe(&id), bytes_of_topics)
+            allowance.spend(|| Box::new(coordinator.describe(&id)), |it| bytes_of_topics(it))
         });
         found.await
     };
-    let (mut transaction_states, mut slice) = (Vec::new(), Slice::begin());
+    let (mut transaction_states, mut slice) = (Vec::with_capacity(ids.len()), Slice::begin());
     for (transactional_id, found) in ids.into_iter().zip(size.add_built(describe).await?) {
-        let mut described = found.unwrap_or_else(|error| DescribedTransaction {
+        let mut described = found.map(|it| *it).unwrap_or_else(|error| DescribedTransaction {
             error_code: error.code(),
             transactional_id,
             ..Default::default()
