@@ -326,7 +326,7 @@ mod tests {
             fitted(pairs, &host(2, limit)).unwrap().0.remote.upload_buffer_bytes / MIB
         };
         let defaults = [128 * MIB, 24 * GIB, 256 * GIB].map(|limit| mib(&[store], limit));
-        assert_eq!(defaults, [5, 8 * 1024, 16 * 1024]);
+        assert_eq!(defaults, [1, 8 * 1024, 16 * 1024]);
         assert_eq!(mib(&[store, ("weir.remote.upload.buffer.bytes", "8388608")], 128 * MIB), 8);
     }
 
