@@ -476,7 +476,7 @@ mod tests {
             let data = Path::new("/d");
             fs::create_dir_all(&data.join("partitions")).unwrap();
             let home = LogDir::new(data, true, &TailCache::new(8 << 20), None, Arc::default());
-            home.set_unsynced_bytes_max(400_000);
+            home.set_unsynced_bytes_max(200_000);
             let partition =
                 TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };
             let log = Log::create(&home, partition, LogSettings::default()).unwrap();
