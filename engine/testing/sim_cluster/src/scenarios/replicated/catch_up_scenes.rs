@@ -21,6 +21,8 @@ const BATCH_BYTES: usize = 100_000;
 /// each partition.
 fn with_backlog((batches, bytes): (usize, usize), settings: &[(&'static str, &str)]) -> Run {
     let mut run = Run::new(0, false);
+    // Smaller buffers would make some connections slower than the disk.
+    run.world.set_socket_buffers(1 << 20);
     let usual = [
         ("replica.lag.time.max.ms", "30000"),
         ("weir.replica.slow.ms", "0"),
