@@ -158,75 +158,84 @@ async fn look_up_in(
         }
         (hosted, _) => hosted?,
     };
+    hosted
+        .leader
+        .borrow()
+        .check_epoch(requested.current_leader_epoch)
+        .map_err(|it| it.error_code())?;
+    if let Some(offset) = known_offset(owner, &hosted, &requested, reader)? {
+        return Ok(found_at(&hosted, offset, None));
+    }
     let may_wait = hosted.tier.start().is_some() || owner.is_tiered(&hosted);
-    let found = look_up(owner, &hosted, requested, reader);
-    timer::before(may_wait.then_some(deadline), found).await.ok_or(ErrorCode::RequestTimedOut)
+    // Without the box, every lookup would copy the large future of a search.
+    let found = Box::pin(search(owner, &hosted, requested.timestamp, reader.0));
+    let found = timer::before(may_wait.then_some(deadline), found).await;
+    found.ok_or(ErrorCode::RequestTimedOut)?.map_err(|error| failed(&hosted.name, &error))
 }
 
-async fn look_up(
+/// The requested offset, or `None` if it needs a search of the log or the object store.
+fn known_offset(
     owner: Owner<'_>,
     hosted: &HostedPartition,
-    requested: ListOffsetsPartition,
+    requested: &ListOffsetsPartition,
     (read_committed, is_replica): (bool, bool),
-) -> ListOffsetsPartitionResponse {
-    if let Err(error) = hosted.leader.borrow().check_epoch(requested.current_leader_epoch) {
-        return refused(error.error_code());
-    }
-    let (log_start, epoch) = {
-        let leader = hosted.leader.borrow();
-        (leader.log_start(), leader.epoch())
-    };
-    let visible_end = hosted.visible_end(read_committed);
-    let at = |offset: Offset, timestamp: Option<i64>| ListOffsetsPartitionResponse {
-        offset: offset.0,
-        timestamp,
-        // The epoch of the record at this offset, or the current leader epoch at the log end.
-        leader_epoch: Some(hosted.log.epoch_of(offset).unwrap_or(epoch)),
-        ..Default::default()
-    };
+) -> Result<Option<Offset>, ErrorCode> {
     if is_replica && requested.timestamp == LATEST {
         // A follower sends this after OFFSET_OUT_OF_RANGE. It must get a result even from a new
         // leader, whose high watermark may be waiting for that follower.
-        return at(hosted.leader.borrow().written(), None);
+        return Ok(Some(hosted.leader.borrow().written()));
     }
     if hosted.is_catching_up() && requested.timestamp != EARLIEST {
         // The previous leader may have returned a higher offset, and offsets must not go backwards
         // (KIP-207).
-        return refused(ErrorCode::OffsetNotAvailable);
+        return Err(ErrorCode::OffsetNotAvailable);
     }
-    let wanted = match requested.timestamp {
-        LATEST => return at(visible_end, None),
-        EARLIEST => return at(log_start, None),
+    let log_start = hosted.leader.borrow().log_start();
+    Ok(match requested.timestamp {
+        LATEST => Some(hosted.visible_end(read_committed)),
+        EARLIEST => Some(log_start),
         // A Kafka follower would look for the earlier records in its own remote storage.
         EARLIEST_LOCAL | EARLIEST_PENDING_UPLOAD if is_replica && owner.is_tiered(hosted) => {
-            return at(log_start, None);
+            Some(log_start)
         }
-        EARLIEST_LOCAL => return at(hosted.log.log_start().max(log_start), None),
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
-            return match owner.tiered_end(hosted).await {
-                Ok(Some(end)) => {
-                    at(end.plus(-i64::from(requested.timestamp == LATEST_TIERED)), None)
-                }
-                Ok(None) => ListOffsetsPartitionResponse::default(),
-                Err(error) => failed(&hosted.name, &error),
-            };
-        }
-        MAX_TIMESTAMP => match owner.max_timestamp(hosted).await {
-            Ok(timestamp) if timestamp >= 0 => timestamp,
-            Ok(_) => return ListOffsetsPartitionResponse::default(),
-            Err(error) => return failed(&hosted.name, &error),
-        },
-        timestamp if timestamp >= 0 => timestamp,
-        _ => return refused(ErrorCode::UnsupportedVersion),
-    };
-    match owner.find_timestamp(hosted, wanted, visible_end).await {
-        Ok(Some(found)) => at(found.offset, Some(found.timestamp)),
-        Ok(None) => ListOffsetsPartitionResponse::default(),
-        Err(error) => failed(&hosted.name, &error),
-    }
+        EARLIEST_LOCAL => Some(hosted.log.log_start().max(log_start)),
+        _ => None,
+    })
 }
 
-fn failed(name: &str, error: &Failure) -> ListOffsetsPartitionResponse {
+async fn search(
+    owner: Owner<'_>,
+    hosted: &HostedPartition,
+    timestamp: i64,
+    read_committed: bool,
+) -> Result<ListOffsetsPartitionResponse, Failure> {
+    let visible_end = hosted.visible_end(read_committed);
+    let wanted = match timestamp {
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
+            let at = |end: Offset| end.plus(-i64::from(timestamp == LATEST_TIERED));
+            let end = owner.tiered_end(hosted).await?;
+            return Ok(end.map(|end| found_at(hosted, at(end), None)).unwrap_or_default());
+        }
+        MAX_TIMESTAMP => owner.max_timestamp(hosted).await?,
+        timestamp => timestamp,
+    };
+    let found =
+        if wanted < 0 { None } else { owner.find_timestamp(hosted, wanted, visible_end).await? };
+    Ok(found.map(|it| found_at(hosted, it.offset, Some(it.timestamp))).unwrap_or_default())
+}
+
+fn found_at(
+    hosted: &HostedPartition,
+    offset: Offset,
+    timestamp: Option<i64>,
+) -> ListOffsetsPartitionResponse {
+    // This is the epoch of the record at this offset, or the current leader epoch at the log end.
+    let epoch = hosted.log.epoch_of(offset).unwrap_or_else(|| hosted.leader.borrow().epoch());
+    let (offset, leader_epoch) = (offset.0, Some(epoch));
+    ListOffsetsPartitionResponse { offset, timestamp, leader_epoch, ..Default::default() }
+}
+
+fn failed(name: &str, error: &Failure) -> ErrorCode {
     warning_of!(None, "Failed to look up an offset by timestamp.", partition = name, error = error);
-    refused(ErrorCode::KafkaStorageError)
+    ErrorCode::KafkaStorageError
 }
