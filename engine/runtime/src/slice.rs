@@ -10,10 +10,13 @@ const SLICE_MAX: Duration = Duration::from_micros(500);
 /// Virtual time does not advance during a computation, so under simulation one in this many checks
 /// ends the slice.
 const SIMULATED_EXPIRY_ONE_IN: u64 = 8;
+/// The number of brief steps between two readings of the clock, which costs as much as such a step.
+const BRIEF_STEPS: u32 = 128;
 
 /// The current time slice of a task.
 pub struct Slice {
     until: Nanos,
+    brief_steps: u32,
 }
 
 impl Slice {
@@ -26,7 +29,7 @@ impl Slice {
     /// A time slice that started at `at`.
     #[must_use]
     pub fn started_at(at: Nanos) -> Self {
-        Self { until: at + SLICE_MAX }
+        Self { until: at + SLICE_MAX, brief_steps: 0 }
     }
 
     /// Whether the time slice is used up.
@@ -44,6 +47,14 @@ impl Slice {
         if self.is_over() {
             timer::next_turn().await;
             *self = Self::begin();
+        }
+    }
+
+    /// Like `yield_if_over`, after a step that takes at most a few microseconds.
+    pub async fn after_brief_step(&mut self) {
+        self.brief_steps = (self.brief_steps + 1) % BRIEF_STEPS;
+        if self.brief_steps == 0 {
+            self.yield_if_over().await;
         }
     }
 }

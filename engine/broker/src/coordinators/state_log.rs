@@ -348,7 +348,7 @@ pub(crate) async fn step_each<
         let id = topic.and_then(|topic| partition_in(shard, topic, &element.0.name()));
         let id = created.and(id.ok_or(ErrorCode::CoordinatorNotAvailable));
         placed.push(id.map(|id| (id, element)));
-        slice.yield_if_over().await;
+        slice.after_brief_step().await;
     }
     let on_owner = async move |owner: Rc<Shard>, theirs: Vec<(TopicPartition, (K, I))>| {
         let on_log = async |_, elements: Vec<(TopicPartition, (K, I))>| {

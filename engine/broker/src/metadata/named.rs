@@ -5,9 +5,6 @@ use runtime::Slice;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
 
-/// The number of keys between two checks of the time slice. A request may have 100,000.
-const KEYS_PER_CLOCK_CHECK: usize = 500;
-
 /// Whether each key occurs for the first time.
 async fn first_occurrences<K: Hash + Eq>(keys: impl ExactSizeIterator<Item = K>) -> Vec<bool> {
     // Clients choose the keys, so the hash function needs a secret. The set is never iterated.
@@ -16,9 +13,7 @@ async fn first_occurrences<K: Hash + Eq>(keys: impl ExactSizeIterator<Item = K>)
     let (mut is_first, mut slice) = (Vec::with_capacity(keys.len()), Slice::begin());
     for key in keys {
         is_first.push(seen.insert(key));
-        if is_first.len().is_multiple_of(KEYS_PER_CLOCK_CHECK) {
-            slice.yield_if_over().await;
-        }
+        slice.after_brief_step().await;
     }
     is_first
 }
@@ -60,10 +55,8 @@ pub(crate) async fn distinct_partitions(
     let mut slice = Slice::begin();
     let mut places: BTreeMap<String, usize> = BTreeMap::new();
     let mut merged: Vec<(String, Vec<i32>)> = Vec::new();
-    for (place, (name, mut partitions)) in topics.into_iter().enumerate() {
-        if place % KEYS_PER_CLOCK_CHECK == KEYS_PER_CLOCK_CHECK - 1 {
-            slice.yield_if_over().await;
-        }
+    for (name, mut partitions) in topics {
+        slice.after_brief_step().await;
         match places.get(&name) {
             Some(place) => merged[*place].1.append(&mut partitions),
             None => {
@@ -72,10 +65,8 @@ pub(crate) async fn distinct_partitions(
             }
         }
     }
-    for (place, (_, partitions)) in merged.iter_mut().enumerate() {
-        if place % KEYS_PER_CLOCK_CHECK == KEYS_PER_CLOCK_CHECK - 1 {
-            slice.yield_if_over().await;
-        }
+    for (_, partitions) in &mut merged {
+        slice.after_brief_step().await;
         *partitions = distinct(std::mem::take(partitions)).await;
     }
     merged

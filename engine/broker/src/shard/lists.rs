@@ -20,8 +20,6 @@ use std::rc::Rc;
 pub(crate) const CONCURRENT_READS: usize = 64;
 /// The number of elements that may wait for a commit at once, and so share its fsync.
 pub(crate) const CONCURRENT_COMMITS: usize = 4096;
-/// The number of elements that are sorted into groups between two checks of the time slice.
-const CLOCK_CHECK_ELEMENTS: usize = 256;
 
 type Worker<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
@@ -90,9 +88,7 @@ pub(crate) async fn in_groups<K: Ord, I, T>(
         });
         counts[number] += 1;
         numbers.push(number as u32);
-        if numbers.len().is_multiple_of(CLOCK_CHECK_ELEMENTS) {
-            slice.yield_if_over().await;
-        }
+        slice.after_brief_step().await;
     }
     if counts.len() == 1
         && let Some((key, _)) = keys.pop_first()
