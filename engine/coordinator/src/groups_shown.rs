@@ -75,8 +75,8 @@ impl GroupCoordinator {
             (any(&states, state) && any(&types, kind)).then(|| ListedGroup {
                 group_id: id.to_string(),
                 protocol_type,
-                group_state: state.to_owned(),
-                group_type: kind.to_owned(),
+                group_state: state.into(),
+                group_type: kind.into(),
             })
         };
         self.groups.iter().filter_map(shown).collect()
@@ -86,9 +86,9 @@ impl GroupCoordinator {
     /// is stable.
     #[must_use]
     pub fn describe(&self, version: i16, id: &str) -> DescribedGroup {
-        let mut described = DescribedGroup { group_id: id.to_owned(), ..Default::default() };
+        let mut described = DescribedGroup::default();
         let Some(group) = self.find_classic(id) else {
-            described.group_state = DEAD.to_owned();
+            described.group_state = DEAD.into();
             if version >= NOT_FOUND_SINCE {
                 described.error_code = ErrorCode::GroupIdNotFound.code();
                 described.error_message = Some(format!("group {id} not found"));
@@ -99,7 +99,7 @@ impl GroupCoordinator {
         let protocol = group.protocol.as_deref().filter(|_| is_stable).unwrap_or_default();
         let mut members: Vec<_> = group.members.iter().collect();
         members.sort_by_key(|(_, member)| member.join_order);
-        described.group_state = group.state.name().to_owned();
+        described.group_state = group.state.name().into();
         described.protocol_type = group.protocol_type.clone().unwrap_or_default();
         described.protocol_data = protocol.to_owned();
         described.members = members

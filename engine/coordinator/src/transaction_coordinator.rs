@@ -562,7 +562,7 @@ impl TransactionCoordinator {
         let shown = |(id, t): (&String, &Transaction)| ListedTransaction {
             transactional_id: id.clone(),
             producer_id: t.producer.id.0,
-            transaction_state: t.state.name().to_owned(),
+            transaction_state: t.state.name().into(),
         };
         self.transactions.iter().filter(|(_, t)| wanted(t)).map(shown).collect()
     }
@@ -597,7 +597,7 @@ impl TransactionCoordinator {
         DescribedTransaction {
             error_code: 0,
             transactional_id: id.to_owned(),
-            transaction_state: transaction.state.name().to_owned(),
+            transaction_state: transaction.state.name().into(),
             transaction_timeout_ms: transaction.timeout_ms,
             transaction_start_time_ms: transaction.started_ms,
             producer_id: transaction.producer.id.0,

@@ -810,7 +810,7 @@ mod tests {
             02 0230 02 00000001 00 01 01 00 01 01 01 00 00 00 80000000 00 00";
         check(0, groups, &|response: &StreamsGroupDescribeResponse| {
             let group = &response.groups[0];
-            assert_eq!((group.group_state.as_str(), group.assignment_epoch), ("Stable", 7));
+            assert_eq!((&*group.group_state, group.assignment_epoch), ("Stable", 7));
             assert_eq!(group.members[0].assignment.active_tasks[0].partitions, [1]);
         });
     }

@@ -429,6 +429,24 @@ impl Field for String {
     }
 }
 
+/// A string from a fixed set, such as the name of a state. A broker sends it without an allocation.
+pub type Keyword = Cow<'static, str>;
+
+impl Field for Keyword {
+    fn write(&self, out: &mut Vec<u8>, version: Version) {
+        put_string(out, Some(self), version.flexible);
+    }
+
+    fn read(reader: &mut Reader<'_>, version: Version) -> Result<Self, WireError> {
+        String::read(reader, version).map(Self::Owned)
+    }
+
+    #[cfg(test)]
+    fn sample(random: &mut dyn FnMut() -> u64, version: Version) -> Self {
+        String::sample(random, version).into()
+    }
+}
+
 impl Field for Option<String> {
     fn write(&self, out: &mut Vec<u8>, version: Version) {
         put_string(out, self.as_deref(), version.flexible);

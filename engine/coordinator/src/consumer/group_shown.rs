@@ -17,8 +17,7 @@ impl GroupCoordinator {
     /// Describes a consumer group, with the current and target assignment of each member.
     #[must_use]
     pub fn describe_consumer_group(&self, id: &str, topics: &dyn Topics) -> DescribedConsumerGroup {
-        let mut described =
-            DescribedConsumerGroup { group_id: id.to_owned(), ..Default::default() };
+        let mut described = DescribedConsumerGroup::default();
         let known = self.groups.get(id);
         let Some(group) = known.and_then(|group| group.consumer()) else {
             described.error_code = ErrorCode::GroupIdNotFound.code();
@@ -45,7 +44,7 @@ impl GroupCoordinator {
             }
             shown(&owned)
         };
-        described.group_state = group.state().name().to_owned();
+        described.group_state = group.state().name().into();
         described.group_epoch = group.epoch;
         // An empty group has nothing to assign, so its assignment is never behind.
         described.assignment_epoch = match group.members.is_empty() {

@@ -27,7 +27,7 @@ impl GroupCoordinator {
     /// Describes a share group and its members.
     #[must_use]
     pub fn describe_share_group(&self, id: &str, topics: &dyn Topics) -> DescribedShareGroup {
-        let mut described = DescribedShareGroup { group_id: id.to_owned(), ..Default::default() };
+        let mut described = DescribedShareGroup::default();
         let Some(group) = self.share_group(id) else {
             described.error_code = ErrorCode::GroupIdNotFound.code();
             let is_there = self.groups.contains_key(id);
@@ -40,7 +40,7 @@ impl GroupCoordinator {
             topic_name: topics.name_of(*topic_id).unwrap_or_default().to_owned(),
             partitions: partitions.iter().copied().collect(),
         };
-        described.group_state = group.state().to_owned();
+        described.group_state = group.state().into();
         described.group_epoch = group.epoch;
         // An empty group has nothing to assign, so its assignment is never behind.
         described.assignment_epoch = match group.members.is_empty() {

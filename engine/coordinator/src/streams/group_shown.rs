@@ -16,7 +16,7 @@ impl GroupCoordinator {
     /// Describes a streams group, with its topology and members.
     #[must_use]
     pub fn describe_streams_group(&self, id: &str) -> DescribedStreamsGroup {
-        let mut described = DescribedStreamsGroup { group_id: id.to_owned(), ..Default::default() };
+        let mut described = DescribedStreamsGroup::default();
         let Some(Kind::Streams(group)) = self.groups.get(id).map(|group| &group.kind) else {
             described.error_code = ErrorCode::GroupIdNotFound.code();
             let is_there = self.groups.contains_key(id);
@@ -24,7 +24,7 @@ impl GroupCoordinator {
             described.error_message = Some(format!("Group {id} {why}."));
             return described;
         };
-        described.group_state = group.state().to_owned();
+        described.group_state = group.state().into();
         described.group_epoch = group.epoch;
         // An empty group has nothing to assign, so its assignment is never behind.
         described.assignment_epoch = match group.members.is_empty() {

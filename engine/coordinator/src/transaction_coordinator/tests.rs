@@ -76,7 +76,7 @@ impl Harness {
     }
 
     fn state(&self) -> String {
-        self.coordinator.describe(T).transaction_state
+        self.coordinator.describe(T).transaction_state.into()
     }
 
     /// Replaces the coordinator with one that loads the log in the next coordinator epoch.

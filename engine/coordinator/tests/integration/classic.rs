@@ -136,7 +136,7 @@ impl Harness {
     }
 
     fn state(&self) -> String {
-        self.coordinator.describe(5, "g").group_state
+        self.coordinator.describe(5, "g").group_state.into()
     }
 
     /// Forms a stable group with one member, and returns its member id and generation.

@@ -542,7 +542,7 @@ fn group_upgrades_and_downgrades_online() {
     assert_eq!(new.assigned.len(), 3);
     let shown = harness.describe();
     let types: Vec<i8> = shown.members.iter().map(|member| member.member_type).collect();
-    assert_eq!((shown.group_state.as_str(), types.len()), ("Stable", 2));
+    assert_eq!((&*shown.group_state, types.len()), ("Stable", 2));
     assert!(types.contains(&0) && types.contains(&1));
     // The last consumer-protocol member leaves, so the group is downgraded and the other member
     // must rejoin.

@@ -252,7 +252,7 @@ fn threads_and_processes_share_the_tasks_and_a_restart_changes_nothing() {
     let mut members = [member("a1", "a"), member("a2", "a"), member("b", "b")];
     let first = harness.heartbeat(&mut members[0], true);
     let missing = &first.status.unwrap()[0];
-    assert_eq!((missing.status_code, harness.describe().group_state.as_str()), (3, "Assigning"));
+    assert_eq!((missing.status_code, &*harness.describe().group_state), (3, "Assigning"));
     assert_eq!((harness.topics["by-word"].1, harness.topics["counts"].1), (4, 4));
     for _ in 0..8 {
         for at in 0..members.len() {
@@ -488,7 +488,7 @@ fn static_member_gets_its_tasks_back_on_rejoin() {
         }
     }
     let before = a.owned.clone();
-    assert_eq!((before.len(), harness.describe().group_state.as_str()), (4, "Stable"));
+    assert_eq!((before.len(), &*harness.describe().group_state), (4, "Stable"));
     let mut again = member("a-again", "a");
     assert_eq!(
         ErrorCode::from_code(beat(&mut harness, &mut again, 0).error_code),

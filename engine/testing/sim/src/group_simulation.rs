@@ -469,7 +469,7 @@ impl Simulator {
             }
             Request::Commit(commit) => {
                 let shown = self.host.coordinator.describe(5, &group).group_state;
-                let is_empty = ["Empty", "Dead"].contains(&shown.as_str());
+                let is_empty = ["Empty", "Dead"].contains(&&*shown);
                 let response = self.host.coordinator.commit(now, 9, &commit, &topics());
                 let error = ErrorCode::from_code(response.topics[0].partitions[0].error_code);
                 self.outcome.replaced += u64::from(error == ErrorCode::FencedInstanceId);

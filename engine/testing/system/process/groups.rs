@@ -152,7 +152,7 @@ fn members_and_offsets_survive_sigkill() {
         5,
     );
     let group = &described.groups[0];
-    assert_eq!((group.group_state.as_str(), group.protocol_data.as_str()), ("Stable", "range"));
+    assert_eq!((&*group.group_state, group.protocol_data.as_str()), ("Stable", "range"));
     assert_eq!(group.members[0].client_id, "test");
     assert_eq!(group.members[0].client_host, "/127.0.0.1");
     assert_eq!(group.members[0].member_assignment, vec![7; 9]);
@@ -177,7 +177,7 @@ fn members_and_offsets_survive_sigkill() {
     let mut client = broker.client();
     let listed: ListGroupsResponse = client.call(&ListGroupsRequest::default(), 5);
     let shown: Vec<_> =
-        listed.groups.iter().map(|g| (g.group_id.as_str(), g.group_state.as_str())).collect();
+        listed.groups.iter().map(|g| (g.group_id.as_str(), &*g.group_state)).collect();
     assert_eq!(shown, [("g", "Empty")]);
 }
 
@@ -777,6 +777,6 @@ fn streams_group_gets_internal_topics_and_tasks_that_survive_sigkill() {
         StreamsGroupDescribeRequest { group_ids: vec!["app".to_owned()], ..Default::default() };
     let shown: StreamsGroupDescribeResponse = client.call(&describe, 0);
     let group = &shown.groups[0];
-    assert_eq!((group.group_state.as_str(), group.members.len()), ("Stable", 1));
+    assert_eq!((&*group.group_state, group.members.len()), ("Stable", 1));
     assert_eq!(group.members[0].assignment.active_tasks, [tasks]);
 }

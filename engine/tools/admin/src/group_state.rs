@@ -107,7 +107,12 @@ pub(super) fn of_classic_group(group: DescribedGroup) -> GroupView {
         tasks: None,
     };
     let members = group.members.into_iter().map(member).collect();
-    GroupView { group_type: GroupType::Classic, state: group.group_state, epochs: None, members }
+    GroupView {
+        group_type: GroupType::Classic,
+        state: group.group_state.into(),
+        epochs: None,
+        members,
+    }
 }
 
 fn assigned(assignment: DescribedAssignment) -> Assigned {
@@ -128,7 +133,7 @@ pub(super) fn of_share_group(group: DescribedShareGroup) -> GroupView {
     };
     let members = group.members.into_iter().map(member).collect();
     let epochs = Some([group.group_epoch, group.assignment_epoch]);
-    GroupView { group_type: GroupType::Share, state: group.group_state, epochs, members }
+    GroupView { group_type: GroupType::Share, state: group.group_state.into(), epochs, members }
 }
 
 pub(super) fn of_streams_group(group: DescribedStreamsGroup) -> GroupView {
@@ -145,7 +150,7 @@ pub(super) fn of_streams_group(group: DescribedStreamsGroup) -> GroupView {
     };
     let members = group.members.into_iter().map(member).collect();
     let epochs = Some([group.group_epoch, group.assignment_epoch]);
-    GroupView { group_type: GroupType::Streams, state: group.group_state, epochs, members }
+    GroupView { group_type: GroupType::Streams, state: group.group_state.into(), epochs, members }
 }
 
 pub(super) fn of_consumer_group(group: DescribedConsumerGroup) -> GroupView {
@@ -161,5 +166,5 @@ pub(super) fn of_consumer_group(group: DescribedConsumerGroup) -> GroupView {
     };
     let members = group.members.into_iter().map(member).collect();
     let epochs = Some([group.group_epoch, group.assignment_epoch]);
-    GroupView { group_type: GroupType::Consumer, state: group.group_state, epochs, members }
+    GroupView { group_type: GroupType::Consumer, state: group.group_state.into(), epochs, members }
 }

@@ -121,7 +121,7 @@ async fn list(
             return Err(format!("{unknown:?} is not a transaction state"));
         }
         for found in response.transaction_states {
-            if hides_idle && IDLE_STATES.contains(&found.transaction_state.as_str()) {
+            if hides_idle && IDLE_STATES.contains(&&*found.transaction_state) {
                 continue;
             }
             view.row(vec![

@@ -3,7 +3,7 @@
 
 use super::transactions::TopicErrors;
 use crate::message::{Message, TaggedFields};
-use crate::primitives::{Field, Reader, Version};
+use crate::primitives::{Field, Keyword, Reader, Version};
 use crate::{ApiKey, WireError};
 use model::{LeaderEpoch, TopicId};
 
@@ -449,7 +449,7 @@ message! {
     DescribedTransaction {
         error_code: i16 = 0, _,
         transactional_id: String = String::new(), _,
-        transaction_state: String = String::new(), _,
+        transaction_state: Keyword = Keyword::default(), _,
         transaction_timeout_ms: i32 = 0, _,
         transaction_start_time_ms: Option<i64> = Some(0), _,
         producer_id: i64 = 0, _,
@@ -505,7 +505,7 @@ message! {
     ListedTransaction {
         transactional_id: String = String::new(), _,
         producer_id: i64 = 0, _,
-        transaction_state: String = String::new(), _,
+        transaction_state: Keyword = Keyword::default(), _,
     }
 }
 message! {

@@ -2,7 +2,7 @@
 //! assignments and members report the partitions that they own.
 
 use crate::message::{Message, TaggedFields};
-use crate::primitives::{Field, Reader, Version};
+use crate::primitives::{Field, Keyword, Reader, Version};
 use crate::{ApiKey, WireError};
 use model::TopicId;
 
@@ -94,7 +94,7 @@ message! {
         error_code: i16 = 0, _,
         error_message: Option<String> = None, _,
         group_id: String = String::new(), _,
-        group_state: String = String::new(), _,
+        group_state: Keyword = Keyword::default(), _,
         group_epoch: i32 = 0, _,
         assignment_epoch: i32 = 0, _,
         assignor_name: String = String::new(), _,

@@ -1,7 +1,7 @@
 //! The messages of the classic group protocol, group administration and committed offsets.
 
 use crate::message::{Message, TaggedFields};
-use crate::primitives::{Field, Reader, Version};
+use crate::primitives::{Field, Keyword, Reader, Version};
 use crate::{ApiKey, WireError};
 use model::{LeaderEpoch, TopicId};
 
@@ -269,7 +269,7 @@ message! {
         error_code: i16 = 0, _,
         error_message: Option<String> = None, 6..,
         group_id: String = String::new(), _,
-        group_state: String = String::new(), _,
+        group_state: Keyword = Keyword::default(), _,
         protocol_type: String = String::new(), _,
         protocol_data: String = String::new(), _,
         members: Vec<DescribedGroupMember> = Vec::new(), _,
@@ -317,8 +317,8 @@ message! {
     ListedGroup {
         group_id: String = String::new(), _,
         protocol_type: String = String::new(), _,
-        group_state: String = String::new(), 4..,
-        group_type: String = String::new(), 5..,
+        group_state: Keyword = Keyword::default(), 4..,
+        group_type: Keyword = Keyword::default(), 5..,
     }
 }
 message! {

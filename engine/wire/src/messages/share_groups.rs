@@ -3,7 +3,7 @@
 
 use super::consumer_groups::{DescribedAssignment, TopicIdPartitions};
 use crate::message::{Message, TaggedFields};
-use crate::primitives::{Field, Reader, Version};
+use crate::primitives::{Field, Keyword, Reader, Version};
 use crate::{ApiKey, WireError};
 use model::TopicId;
 
@@ -63,7 +63,7 @@ message! {
         error_code: i16 = 0, _,
         error_message: Option<String> = None, _,
         group_id: String = String::new(), _,
-        group_state: String = String::new(), _,
+        group_state: Keyword = Keyword::default(), _,
         group_epoch: i32 = 0, _,
         assignment_epoch: i32 = 0, _,
         assignor_name: String = String::new(), _,

@@ -16,7 +16,7 @@ pub(super) async fn describe(
     let (mut groups, mut by_type) = (ByGroup::new(), BTreeMap::<GroupType, Vec<String>>::new());
     for group in listed {
         by_type.entry(GroupType::of(&group)).or_default().push(group.group_id.clone());
-        let (kind, state) = (GroupType::name_in(&group).to_lowercase(), group.group_state);
+        let (kind, state) = (GroupType::name_in(&group).to_lowercase(), group.group_state.into());
         groups.insert(group.group_id, Group { kind, state, coordinator, ..Group::default() });
     }
     for (group_type, ids) in by_type {
