@@ -17,7 +17,7 @@ pub(crate) struct CheckpointedState {
 }
 
 impl CheckpointedState {
-    /// The state after a recovery that has replayed `lag_bytes` after this entry.
+    /// The state after a recovery. The next one would read up to `lag_bytes`.
     pub(super) fn recovered(durable: Option<Entry>, lag_bytes: u64) -> Self {
         Self { durable, pending: None, lag_bytes }
     }

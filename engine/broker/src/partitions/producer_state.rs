@@ -139,6 +139,8 @@ impl ProducerState {
         producers.on_high_watermark(end);
         producers.on_log_start(start);
         let entry = entry.filter(|entry| entry.bookmark.at.offset == from);
+        // Without a bookmark at the snapshot, a replay after a crash would also read earlier batches.
+        let lag_bytes = if entry.is_some() { read } else { log.size_bytes() };
         let state = Self {
             producers: RefCell::new(producers),
             in_doubt: Cell::new(in_doubt),
@@ -146,7 +148,7 @@ impl ProducerState {
             saved_to: Cell::new(saved.to),
             saved_changes: Cell::new(saved.changes),
             saved_crc: Cell::new(saved.crc),
-            checkpointed: CheckpointedState::recovered(entry, read).into(),
+            checkpointed: CheckpointedState::recovered(entry, lag_bytes).into(),
             ..Self::default()
         };
         if was_unsure {

@@ -55,8 +55,8 @@ fn lag_bytes_max(shard: &Shard) -> u64 {
 pub(crate) async fn run(shard: Rc<Shard>) {
     let appended = || shard.node.requests.iter().map(|counts| counts.appended_bytes()).sum::<u64>();
     let mut dirs = vec![Progress::default(); shard.node.dirs.len()];
-    // After a crash, the first check covers what this start has replayed.
-    let mut retry_at = shard.log_dirs().iter().any(|home| home.was_unclean()).then(clock::now);
+    // The first check covers what this start has replayed, and a checkpoint that is missing or old.
+    let mut retry_at = Some(clock::now());
     let (mut polled, mut checked) = (0, 0);
     loop {
         let is_idle = std::mem::replace(&mut polled, appended()) == polled;

@@ -100,3 +100,21 @@ fn start_after_a_clean_shutdown_reads_neither_the_logs_nor_the_journals() {
     }
     assert_eq!(produce(&mut broker.client(), &batch(1, 10)), 20);
 }
+
+#[test]
+fn missing_checkpoint_is_written_again_before_the_next_crash() {
+    let dir = temporary();
+    let (mut broker, checkpoint) = (start(dir.path()), dir.path().join("producer-checkpoint"));
+    let mut client = broker.client();
+    backlog::create(&mut client, "t", PARTITIONS, "");
+    let producer = client.init(None).unwrap();
+    (0..12).for_each(|sequence| _ = produce(&mut client, &idempotent(producer, sequence)));
+    broker.stop();
+    std::fs::remove_file(&checkpoint).unwrap();
+    broker = start(dir.path());
+    eventually("a new checkpoint", || checkpoint.exists());
+    produce(&mut broker.client(), &idempotent(producer, 12));
+    broker.kill();
+    let read = bytes_read(&start(dir.path()));
+    assert!(read < JOURNAL_BYTES, "{read} bytes");
+}
