@@ -4,6 +4,7 @@ use crate::common::start_broker;
 use crate::produce_consume::{Running, failure, numbers, rows, text};
 use crate::three_nodes::three_nodes;
 use crate::tiered_broker::TieredBroker;
+use testkit::eventually;
 
 fn committed(at: &str) -> Vec<i64> {
     let offset = |row: &serde_json::Value| row["current_offset"].as_i64();
@@ -62,6 +63,28 @@ fn deleting_topics_or_groups_deletes_nothing_if_one_name_does_not_exist() {
         assert!(error.contains("missing") && error.contains("nothing was changed"), "{error}");
     }
     assert_eq!(committed(at), [0]);
+}
+
+#[test]
+fn cluster_partitions_shows_the_other_topics_if_one_does_not_exist() {
+    let broker = start_broker(&[]);
+    text(&broker.address, "topic create orders -p 2", "");
+    let shown = Running::start(&broker.address, "cluster partitions missing orders").finish(b"");
+    assert_eq!(String::from_utf8_lossy(&shown.stdout).matches("orders").count(), 2, "{shown:?}");
+    assert!(String::from_utf8_lossy(&shown.stderr).contains("missing"), "{shown:?}");
+    assert_eq!(shown.status.code(), Some(1));
+}
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
+fn transaction_describe_reports_each_id_while_a_coordinator_does_not_respond() {
+    let mut cluster = three_nodes(&["--broker.session.timeout.ms=600000"]);
+    let (at, ids) = (cluster.nodes[0].address.clone(), "a b c d e f g h i j k l");
+    let errors = || failure(&at, &format!("transaction describe {ids} --timeout 4s"), "");
+    let not_found = || errors().matches("TRANSACTIONAL_ID_NOT_FOUND").count();
+    eventually("every coordinator responds", || not_found() == 12);
+    cluster.nodes[2].process().signal("STOP").unwrap();
+    eventually("the other coordinators are reported", || (1..12).contains(&not_found()));
 }
 
 #[test]

@@ -81,7 +81,10 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
         Verb::List { state, running_longer_than_ms } => {
             list(cluster, state, running_longer_than_ms, format).await
         }
-        Verb::Describe { ids } => describe(cluster, ids, format).await,
+        Verb::Describe { ids } => {
+            cluster.skip_hung_brokers().await;
+            describe(cluster, ids, format).await
+        }
         Verb::Producers { topic, open } => {
             cluster.skip_hung_brokers().await;
             producers(cluster, &topic, open, format).await

@@ -26,7 +26,7 @@ mod throttle;
 
 use self::evidence::{Evidence, sentences};
 use self::known::under_min_isr;
-use self::known::{all_partitions, out_of_sync_replicas, quorum, registered};
+use self::known::{all_partitions, out_of_sync_replicas, partitions_of, quorum, registered};
 use super::failures::{format_error, join_failures};
 use super::sizes;
 use super::view::{Format, View, print_line, remark};
@@ -242,7 +242,15 @@ async fn partitions(
     format: Format,
 ) -> Result<(), String> {
     let is_filtered = only.offline || only.under_replicated || only.under_min_isr;
-    let (mut all, mut gaps) = (all_partitions(cluster, topics.clone()).await?, Vec::new());
+    let mut metadata = cluster.metadata((!topics.is_empty()).then(|| topics.clone())).await?;
+    let failed = metadata.topics.extract_if(.., |topic| topic.error_code != 0);
+    let mut failures = Vec::from_iter(
+        failed.map(|it| format_error(&it.name.unwrap_or_default(), it.error_code, None)),
+    );
+    if metadata.topics.is_empty() && !failures.is_empty() {
+        return join_failures(failures);
+    }
+    let (mut all, mut gaps) = (partitions_of(metadata)?, Vec::new());
     if is_filtered && topics.is_empty() {
         let evidence = Evidence::gather(cluster).await?;
         gaps = match evidence.check_permissions(|_| true) {
@@ -276,7 +284,8 @@ async fn partitions(
         ]);
     }
     view.show(format);
-    join_failures(gaps.iter().map(|why| format!("the list may be incomplete: {why}")).collect())
+    failures.extend(gaps.iter().map(|why| format!("the list may be incomplete: {why}")));
+    join_failures(failures)
 }
 
 async fn unregister(cluster: &mut Cluster, broker_id: i32) -> Result<(), String> {
