@@ -5,6 +5,7 @@ use model::text::{is_unprintable, printable};
 use serde_json::{Map, Value};
 use std::borrow::Cow;
 use std::io::Write;
+use unicode_width::UnicodeWidthStr;
 
 /// The number of spaces between two columns.
 const COLUMN_GAP: usize = 2;
@@ -55,7 +56,7 @@ impl View {
         let cells = Vec::from_iter(head.chain(self.rows.iter().flatten().map(plain)));
         let lines = cells.chunks(self.columns.len().max(1));
         let layout = Vec::from_iter((0..self.columns.len()).map(|at| {
-            let width = lines.clone().map(|line| line[at].chars().count()).max().unwrap_or(0);
+            let width = lines.clone().map(|line| width_of(&line[at])).max().unwrap_or(0);
             let is_number = |row: &Vec<Value>| row[at].is_number() || row[at].is_null();
             (width, !self.rows.is_empty() && self.rows.iter().all(is_number))
         }));
@@ -64,7 +65,7 @@ impl View {
             // Spaces are written only before a cell, so that one wide last cell pads no other line.
             let (start, mut spaces) = (table.len(), 0);
             for (cell, &(width, is_number)) in line.iter().zip(&layout) {
-                let padding = width - cell.chars().count();
+                let padding = width - width_of(cell);
                 let (before, after) = if is_number { (padding, 0) } else { (0, padding) };
                 table.extend(std::iter::repeat_n(' ', spaces + before));
                 table.push_str(cell);
@@ -82,6 +83,11 @@ impl View {
             Format::Json => print_json(&self.json()),
         }
     }
+}
+
+/// The number of a terminal's columns that a cell takes.
+fn width_of(cell: &str) -> usize {
+    if cell.is_ascii() { cell.len() } else { cell.width() }
 }
 
 fn plain(value: &Value) -> Cow<'_, str> {
@@ -163,6 +169,13 @@ mod tests {
         view.row(vec![json!(0), json!("x".repeat(1 << 20))]);
         (0..100_000).for_each(|_| view.row(vec![json!(1), json!("")]));
         assert_eq!(view.table().len(), "ID  PARTITIONS\n 0  \n".len() + (1 << 20) + 100_000 * 3);
+    }
+
+    #[test]
+    fn wide_and_combining_characters_are_padded_by_their_width() {
+        let mut view = View::new(&["GROUP", "N"]);
+        ["漢字漢", "e\u{301}"].into_iter().for_each(|id| view.row(vec![json!(id), json!(1)]));
+        assert_eq!(view.table(), "GROUP   N\n漢字漢  1\ne\u{301}       1\n");
     }
 
     #[test]
