@@ -15,8 +15,10 @@ from protocol import require
 SAMPLE_S, SAMPLES = 0.15, 3
 # Without a JIT compiler, slow operations are repeated only for this time.
 REPEAT_S = 1.5
-# A process is quiet below this share of a core.
-QUIET_SHARE, QUIET_S = 0.1, 0.1
+# A process is quiet below this share of a core. An idle Kafka broker can take a tenth.
+QUIET_SHARE, QUIET_S = 0.25, 0.1
+# The JIT compiler rests below this share of a core.
+RESTING_SHARE = 0.1
 # A cost is level if it has fallen by less than this share.
 LEVEL_SHARE = 0.03
 # The kernel adds a running thread's time to its clock only at the next tick or sleep.
@@ -103,7 +105,7 @@ class Meter:
         if not self.compiler:
             return len(self.samples) > SAMPLES
         # The cost also pauses while the compiler works on its next improvement.
-        if len(self.samples) < 2 * SAMPLES or compiler_share > QUIET_SHARE:
+        if len(self.samples) < 2 * SAMPLES or compiler_share > RESTING_SHARE:
             return False
         earlier, last = self.samples[-2 * SAMPLES : -SAMPLES], self.samples[-SAMPLES:]
         return self.median_s(last) > (1 - LEVEL_SHARE) * self.median_s(earlier)
