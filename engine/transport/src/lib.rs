@@ -7,6 +7,7 @@
 pub mod authenticator;
 mod cipher_suites;
 mod clients;
+mod encrypted;
 mod error;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;

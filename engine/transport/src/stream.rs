@@ -2,6 +2,7 @@
 
 use crate::AdmissionError;
 use crate::clients::BrokerTls;
+use crate::encrypted::Encrypted;
 use crate::peer_certificate::PeerCertificate;
 use crate::trust::rejected_peer::named;
 use crate::trust::rejection::{Rejection, to_io_error};
@@ -249,19 +250,17 @@ impl Stream {
     }
 
     async fn flush(&self, tls: &Tls) -> io::Result<()> {
-        let mut out = Vec::new();
+        let mut out = Encrypted::default();
         {
             let mut session = tls.session.borrow_mut();
             while session.wants_write() {
                 session.write_tls(&mut out)?;
             }
         }
-        if out.is_empty() {
+        if out.pieces.is_empty() {
             return Ok(());
         }
-        let mut pieces = vec![SharedBytes::copy_of(&out)];
-        drop(out);
-        self.socket.send(&mut pieces).await
+        self.socket.send(&mut out.pieces).await
     }
 
     async fn receive_more(&self, tls: &Tls) -> io::Result<usize> {
