@@ -262,8 +262,9 @@ pub fn describe_users(
     request: &DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
     let named: Vec<&str> = request.users.iter().flatten().map(|user| &*user.name).collect();
-    let (mut seen, mut twice) = (BTreeSet::new(), BTreeSet::new());
-    twice.extend(named.iter().copied().filter(|name| !seen.insert(*name)));
+    let mut sorted = named.clone();
+    sorted.sort();
+    let twice = BTreeSet::from_iter(sorted.windows(2).filter(|it| it[0] == it[1]).map(|it| it[0]));
     let infos = |of: &BTreeMap<Hash, Credential>| {
         let info = |(hash, credential): (&Hash, &Credential)| ScramCredential {
             mechanism: hash.number(),
@@ -290,7 +291,11 @@ pub fn describe_users(
         true => known.users.keys().map(|user| result(user)).collect(),
         false => {
             let mut reported = BTreeSet::new();
-            named.into_iter().filter(|name| reported.insert(*name)).map(result).collect()
+            let names = named.into_iter();
+            names
+                .filter(|name| !twice.contains(name) || reported.insert(*name))
+                .map(result)
+                .collect()
         }
     };
     DescribeUserScramCredentialsResponse { results, ..Default::default() }
