@@ -34,7 +34,9 @@ def time_compaction(t: Trial, partitions: int, write: Callable[[str], object]) -
         wait_until_quiet(t.meter.clock)
         append_sentinel(topic)
         wait_until_quiet(t.meter.clock)
-        compact = partial(t.configure, TOPIC, topic, {"cleanup.policy": "compact"})
+        # With the default ratio, Kafka would not start the second pass that many keys need.
+        policy = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0.01}
+        compact = partial(t.configure, TOPIC, topic, policy)
         t.meter.background(compact, partial(is_compacted, topic))
         t.delete_topics([topic])
 
