@@ -47,7 +47,8 @@ impl RequestCounts {
         count_one(&self.hops);
     }
 
-    /// Counts the bytes of a batch that this shard has appended to a log.
+    /// Counts bytes that the producer checkpoint lacks: those that this shard has appended to a log,
+    /// or has found in one at its recovery.
     pub(crate) fn on_appended(&self, bytes: usize) {
         self.appended_bytes.store(self.appended_bytes() + bytes as u64, Ordering::Relaxed);
     }

@@ -55,9 +55,7 @@ fn lag_bytes_max(shard: &Shard) -> u64 {
 pub(crate) async fn run(shard: Rc<Shard>) {
     let appended = || shard.node.requests.iter().map(|counts| counts.appended_bytes()).sum::<u64>();
     let mut dirs = vec![Progress::default(); shard.node.dirs.len()];
-    // The first check covers what this start has replayed, and a checkpoint that is missing or old.
-    let mut retry_at = Some(clock::now());
-    let (mut polled, mut checked) = (0, 0);
+    let (mut polled, mut checked, mut retry_at) = (0, 0, None);
     loop {
         let is_idle = std::mem::replace(&mut polled, appended()) == polled;
         timer::sleep(POLL_INTERVALS[usize::from(is_idle)]).await;

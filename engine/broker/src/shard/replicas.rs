@@ -108,6 +108,8 @@ impl Shard {
             });
             let limit = self.node.config.producer_ids_max;
             let producers = ProducerState::recover(&log, &name, limit, entry).await;
+            let lag_bytes = producers.checkpointed().lag_bytes();
+            self.request_counts().on_appended(lag_bytes as usize);
             // The topic may have been deleted during the recovery.
             let image = self.image();
             // The replica may also have been reassigned.
