@@ -102,15 +102,25 @@ fn start_after_a_clean_shutdown_reads_neither_the_logs_nor_the_journals() {
 }
 
 #[test]
-fn missing_checkpoint_is_written_again_without_further_appends() {
+fn missing_checkpoint_is_written_again_before_the_next_crash() {
     let dir = temporary();
     let (mut broker, checkpoint) = (start(dir.path()), dir.path().join("producer-checkpoint"));
     let mut client = broker.client();
     backlog::create(&mut client, "t", PARTITIONS, "");
     let producer = client.init(None).unwrap();
-    (0..12).for_each(|sequence| _ = produce(&mut client, &idempotent(producer, sequence)));
-    broker.stop();
-    std::fs::remove_file(&checkpoint).unwrap();
-    let _idle = start(dir.path());
-    eventually("a new checkpoint", || checkpoint.exists());
+    (0..20).for_each(|sequence| _ = produce(&mut client, &idempotent(producer, sequence)));
+    // The first crash shows what a start reads anyway, such as the journals.
+    let [usual, read] = [(20, false), (21, true)].map(|(sequence, is_lost)| {
+        broker.stop();
+        if is_lost {
+            std::fs::remove_file(&checkpoint).unwrap();
+        }
+        broker = start(dir.path());
+        eventually("a checkpoint", || checkpoint.exists());
+        produce(&mut broker.client(), &idempotent(producer, sequence));
+        broker.kill();
+        broker = start(dir.path());
+        bytes_read(&broker)
+    });
+    assert!(read < usual + JOURNAL_BYTES, "{read} bytes, and usually {usual}");
 }
