@@ -129,6 +129,8 @@ async fn ask(shard: &Shard, id: BrokerId) -> Option<(bool, SettingValues)> {
 
 fn publish(shard: &Shard, known: &Known, is_complete: bool) {
     let (mut next, me) = (PeerDefaults { is_complete, ..PeerDefaults::default() }, shard.node.id());
+    // A broker that has not responded may be Kafka, and may never respond.
+    next.has_kafka = !is_complete;
     for (id, peer) in &known.peers {
         next.has_kafka |= !peer.is_weir && shard.image().brokers.contains_key(&BrokerId(*id));
         for (name, other) in &peer.defaults {
