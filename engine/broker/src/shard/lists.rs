@@ -57,6 +57,10 @@ async fn run_workers<'a>(
     has_more: &dyn Fn() -> bool,
     new_worker: &dyn Fn() -> Worker<'a>,
 ) {
+    // Periodic tasks often have an empty list, which must not allocate.
+    if !has_more() {
+        return;
+    }
     let (mut workers, mut slice) = (FuturesUnordered::new(), Slice::begin());
     while has_more() || !workers.is_empty() {
         if has_more() && workers.len() < limit {
