@@ -146,6 +146,27 @@ fn long_absent_replica_drops_deleted_keys() {
 
 #[test]
 #[ignore = "slow: cargo xtask check"]
+fn absent_replica_returns_although_an_older_broker_is_unreachable() {
+    let mut site = Site::new(0, 3, true);
+    let closed_port = format!("PLAINTEXT://{}:9", address_of(3));
+    let unreachable = [("advertised.listeners", &*closed_port)];
+    (0..2).for_each(|node| site.start(node, &[]));
+    site.start(2, &unreachable);
+    site.create(TABLE, &[1, 2], &[]);
+    site.update(0..20, false);
+    // The leader compacts only if the unreachable broker has registered after it.
+    site.nodes.stop(2);
+    site.start(2, &unreachable);
+    site.nodes.pass(3000);
+    site.nodes.stop(1);
+    site.delete_keys_and_wait(9);
+    site.start(1, &[]);
+    site.until("the deletions", 300, |site| site.table_of(1).as_ref() == Some(&site.table));
+    assert!(site.has_logged(REBUILDS));
+}
+
+#[test]
+#[ignore = "slow: cargo xtask check"]
 fn broker_with_other_defaults_deletes_only_what_every_broker_would() {
     for_seeds(3, |seed| {
         let mut site = cluster(seed);
