@@ -16,7 +16,7 @@ const LAG_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// A checkpoint is replaced only after this multiple of its own size was appended, which bounds its
 /// share of the writes.
 const APPENDS_PER_CHECKPOINT: u64 = 16;
-/// The limit is checked, and a checkpoint is worth a write, after this fraction of the limit.
+/// This fraction of the limit is the fewest bytes between two checks, and between two checkpoints.
 const STEP_DIVISOR: u64 = 4;
 /// The interval at which shard 0 reads the shards' counters while they append, and otherwise.
 const POLL_INTERVALS: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(500)];
@@ -55,29 +55,29 @@ fn lag_bytes_max(shard: &Shard) -> u64 {
 pub(crate) async fn run(shard: Rc<Shard>) {
     let appended = || shard.node.requests.iter().map(|counts| counts.appended_bytes()).sum::<u64>();
     let mut dirs = vec![Progress::default(); shard.node.dirs.len()];
-    let (mut polled, mut checked, mut retry_at) = (0, 0, None);
+    let (mut polled, mut check_at, mut retry_at) = (0, lag_bytes_max(&shard), None);
     loop {
         let is_idle = std::mem::replace(&mut polled, appended()) == polled;
         timer::sleep(POLL_INTERVALS[usize::from(is_idle)]).await;
-        let is_due = appended() - checked >= lag_bytes_max(&shard) / STEP_DIVISOR;
-        if is_due || retry_at.is_some_and(|at| clock::now() >= at) {
+        if appended() >= check_at || retry_at.is_some_and(|at| clock::now() >= at) {
             let turn = shard.phase.producer_checkpoints.take(());
             turn.wait().await;
             if shard.is_stopping() {
                 return;
             }
-            (checked, retry_at) = (appended(), None);
+            let (checked, mut room) = (appended(), lag_bytes_max(&shard));
             for (dir, progress) in dirs.iter_mut().enumerate() {
-                if !advance(&shard, dir, progress).await {
-                    retry_at = Some(clock::now() + RETRY_INTERVAL);
-                }
+                room = room.min(advance(&shard, dir, progress).await);
             }
+            check_at = checked + room.max(lag_bytes_max(&shard) / STEP_DIVISOR);
+            retry_at = (room == 0).then(|| clock::now() + RETRY_INTERVAL);
         }
     }
 }
 
-/// Replaces a directory's checkpoint if that is due. Returns false if it may still lag too much.
-async fn advance(shard: &Rc<Shard>, dir: usize, progress: &mut Progress) -> bool {
+/// Replaces a directory's checkpoint if that is due. Returns the bytes that may be appended before
+/// the directory reaches its limit.
+async fn advance(shard: &Rc<Shard>, dir: usize, progress: &mut Progress) -> u64 {
     let limit = lag_bytes_max(shard).max(APPENDS_PER_CHECKPOINT * progress.file_bytes);
     let mut lag_bytes = progress.unstored_bytes;
     for to in 0..shard.mailbox.shards() {
@@ -85,8 +85,11 @@ async fn advance(shard: &Rc<Shard>, dir: usize, progress: &mut Progress) -> bool
         let sum = async move |owner: Rc<Shard>| hosted_in(&owner, dir).map(lag_of).sum::<u64>();
         lag_bytes += shard.call(to, sum).await;
     }
-    if lag_bytes < limit || shard.node.dirs[dir].health.is_offline() {
-        return true;
+    if shard.node.dirs[dir].health.is_offline() {
+        return limit;
+    }
+    if lag_bytes < limit {
+        return limit - lag_bytes;
     }
     let mut all = Collected::default();
     for to in 0..shard.mailbox.shards() {
@@ -99,7 +102,7 @@ async fn advance(shard: &Rc<Shard>, dir: usize, progress: &mut Progress) -> bool
         let file_bytes = all.entries.values().map(|entry| entry.bytes() as u64).sum();
         *progress = Progress { file_bytes, unstored_bytes: 0 };
     }
-    all.lag_bytes + progress.unstored_bytes < limit
+    limit.saturating_sub(all.lag_bytes + progress.unstored_bytes)
 }
 
 fn hosted_in(shard: &Shard, dir: usize) -> impl Iterator<Item = Rc<HostedPartition>> {
