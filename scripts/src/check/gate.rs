@@ -98,8 +98,9 @@ pub(crate) fn run(without_compat: bool) -> Done {
     // The tests that start processes mostly wait, so the others get the idle processor time.
     std::thread::scope(|scope| {
         let started = Instant::now();
-        // This job lowers the priority of its build itself.
-        let counted = scope.spawn(|| prebuilt(INSTRUCTIONS).run());
+        // This job compiles the last release at the lowest priority, so it can last as long as all
+        // the tests beside it.
+        let counted = scope.spawn(|| prebuilt(INSTRUCTIONS).hang_limit(BUILD_HANG_LIMIT).run());
         let computed = scope.spawn(|| compute(&built));
         let clients = scope.spawn(|| Vec::from_iter(verbs.iter().map(|verb| prebuilt(verb).run())));
         let joined = "jobs do not panic";
