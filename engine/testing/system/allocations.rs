@@ -16,7 +16,7 @@ use std::path::Path;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use wire::ApiKey;
 use wire::fetch::{FetchLimits, FetchPosition, put_request};
 
@@ -24,6 +24,12 @@ use wire::fetch::{FetchLimits, FetchPosition, put_request};
 static ALLOCATOR: runtime::allocations::Counting = runtime::allocations::Counting;
 
 const REQUESTS: u64 = 3_000;
+/// Tables that grow with the data reallocate occasionally. An allocation on the request path would
+/// add at least one per request.
+const GROWTH_ALLOCATIONS: u64 = 50;
+/// The broker checks its free disk space at this interval, whether or not it gets requests.
+const DISK_CHECK_SECONDS: u64 = 5;
+const DISK_CHECK_ALLOCATIONS: u64 = 8;
 
 /// The counters cover the whole process, so only one test runs at a time.
 fn exclusive() -> MutexGuard<'static, ()> {
@@ -111,9 +117,8 @@ fn produce_and_fetch_allocate_nothing_per_request_once_warm() {
         read_committed: false,
     };
     let mut memory = vec![0; 1 << 20];
-    let mut total = [0; 2];
-    for phase in 0..2 {
-        let before = runtime::allocations::count();
+    let [(cold, _), (warm, elapsed)] = [0, 1].map(|phase| {
+        let (started, before) = (Instant::now(), runtime::allocations::count());
         let mut own = 0;
         for request in 0..REQUESTS {
             exchange(&mut client, &produce, &mut memory);
@@ -139,11 +144,10 @@ fn produce_and_fetch_allocate_nothing_per_request_once_warm() {
                 waiting.stream.write_all(&ahead).unwrap();
             }
         }
-        total[phase as usize] = runtime::allocations::count() - before - own;
-    }
-    // Tables that grow with the data reallocate occasionally, so a few allocations are allowed. An
-    // allocation on the request path would add at least one per request.
-    let [cold, warm] = total;
+        (runtime::allocations::count() - before - own, started.elapsed())
+    });
     println!("allocations of the broker for {} requests: cold {cold}, warm {warm}", 2 * REQUESTS);
-    assert!(warm < REQUESTS / 50, "warm: {warm} allocations for {} requests", 2 * REQUESTS);
+    let disk_checks = elapsed.as_secs() / DISK_CHECK_SECONDS + 1;
+    let limit = GROWTH_ALLOCATIONS + disk_checks * DISK_CHECK_ALLOCATIONS;
+    assert!(warm < limit, "warm: {warm} allocations for {} requests in {elapsed:?}", 2 * REQUESTS);
 }
