@@ -26,7 +26,7 @@ static ALLOCATOR: runtime::allocations::Counting = runtime::allocations::Countin
 const REQUESTS: u64 = 3_000;
 /// Tables that grow with the data reallocate occasionally. An allocation on the request path would
 /// add at least one per request.
-const GROWTH_ALLOCATIONS: u64 = 50;
+const GROWTH_ALLOCATIONS: u64 = 35;
 /// The broker checks its free disk space at this interval, whether or not it gets requests.
 const DISK_CHECK_SECONDS: u64 = 5;
 const DISK_CHECK_ALLOCATIONS: u64 = 8;
@@ -146,8 +146,8 @@ fn produce_and_fetch_allocate_nothing_per_request_once_warm() {
         }
         (runtime::allocations::count() - before - own, started.elapsed())
     });
-    println!("allocations of the broker for {} requests: cold {cold}, warm {warm}", 2 * REQUESTS);
     let disk_checks = elapsed.as_secs() / DISK_CHECK_SECONDS + 1;
     let limit = GROWTH_ALLOCATIONS + disk_checks * DISK_CHECK_ALLOCATIONS;
+    println!("allocations of the broker: cold {cold}, warm {warm}, limit {limit}");
     assert!(warm < limit, "warm: {warm} allocations for {} requests in {elapsed:?}", 2 * REQUESTS);
 }
