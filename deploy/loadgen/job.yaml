@@ -36,7 +36,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: loadgen, app.kubernetes.io/component: agent}
       containers:
         - name: agent
-          image: loadgen:0.4.0
+          image: loadgen:0.5.0
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           command: [loadgen, agent, --listen, "0.0.0.0:9400", --secret, /secret/secret]
           resources:
@@ -61,7 +61,7 @@ spec:
       securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: coordinator
-          image: loadgen:0.4.0
+          image: loadgen:0.5.0
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           env:
             - {name: AGENTS, value: "3"}

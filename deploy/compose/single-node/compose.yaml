@@ -4,7 +4,7 @@ name: weir
 
 services:
   weir:
-    image: ${WEIR_IMAGE:-weir:0.4.0}
+    image: ${WEIR_IMAGE:-weir:0.5.0}
     ports:
       - 127.0.0.1:9092:19092
       - 127.0.0.1:9404:9404

@@ -4,7 +4,7 @@
 name: weir-cluster
 
 x-node: &node
-  image: ${WEIR_IMAGE:-weir:0.4.0}
+  image: ${WEIR_IMAGE:-weir:0.5.0}
   read_only: true
   cap_drop: [ALL]
   restart: unless-stopped

@@ -3,7 +3,7 @@ apiVersion: v2
 name: weir
 description: A cluster of Weir, a Kafka-compatible broker
 type: application
-version: 0.4.0
-appVersion: "0.4.0"
+version: 0.5.0
+appVersion: "0.5.0"
 kubeVersion: ">=1.25.0-0"
 keywords: [kafka, streaming]
