@@ -80,7 +80,8 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
         Verb::Profile { .. } => vec![tool(profile::inferno), tool(install_perf)],
         Verb::Results(options) => {
             let python = options.selects("bucket-topics").then(|| python::CLIENTS.tool());
-            kafka_if(options.needs_kafka()).into_iter().chain(python).collect()
+            let features = options.selects("features").then(of_features).into_iter().flatten();
+            kafka_if(options.needs_kafka()).into_iter().chain(python).chain(features).collect()
         }
     };
     tools.push(tool(crates::of_checkout));
@@ -98,11 +99,15 @@ fn of_install_test() -> Vec<Tool> {
 fn of_scenario(name: &str, options: &scenarios::Options) -> Vec<Tool> {
     match name {
         "bucket-topics" => vec![python::CLIENTS.tool()],
-        // The requests are encoded from the message definitions in Kafka's jar, also with --no-kafka.
-        "features" => vec![python::CLIENTS.tool(), newest_kafka(), tool(install_kcat)],
+        "features" => of_features(),
         "disks" if !options.no_kafka => vec![newest_kafka()],
         _ => Suite::named(name).map(|_| newest_kafka()).into_iter().collect(),
     }
+}
+
+/// The requests are encoded from the message definitions in Kafka's jar, also with --no-kafka.
+fn of_features() -> Vec<Tool> {
+    vec![python::CLIENTS.tool(), newest_kafka(), tool(install_kcat)]
 }
 
 fn of_client_example(language: String) -> Vec<Tool> {

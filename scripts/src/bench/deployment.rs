@@ -11,6 +11,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use testkit::{Command, HANG_TIMEOUT, Process, free_address};
 
+/// The segments of a node's internal topics and metadata log stay below this size.
+const INTERNAL_BYTES_MAX: u64 = 128 << 20;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Software {
     Weir,
@@ -36,6 +39,8 @@ pub(crate) struct Deployment {
     /// The time from the start of the processes to the first response to a metadata request.
     pub(crate) startup_s: f64,
     nodes: Vec<Process>,
+    /// The directory above the nodes' data, in their mount namespace.
+    data: PathBuf,
 }
 
 /// The listeners of one node.
@@ -70,7 +75,8 @@ impl Deployment {
             Ok(Addresses { plaintext, tls, controller })
         };
         let all = (0..count).map(free).collect::<Result<Vec<_>, String>>()?;
-        let commands = (0..count).map(|id| prepare(software, &home, volume, id, &all));
+        let data = volume.map_or(home.clone(), |volume| volume.path.join(format!("{software:?}")));
+        let commands = (0..count).map(|id| prepare(software, [&home, &data], volume, id, &all));
         let commands = commands.collect::<Result<Vec<_>, _>>()?;
         let mut deployment = Self {
             software,
@@ -79,6 +85,7 @@ impl Deployment {
             startup_s: 0.0,
             nodes: Vec::new(),
             home,
+            data,
         };
         let started = Instant::now();
         for (id, mut command) in commands.into_iter().enumerate() {
@@ -123,8 +130,17 @@ impl Deployment {
             .map(drop)
     }
 
+    /// Deletes the only topic of the user, and waits until its segments are gone, so that their
+    /// deletion does not slow down the next measurement.
     pub(crate) fn delete_topic(&self, topic: &str) -> Done {
-        self.admin(&format!("topic delete {topic} --if-exists")).map(drop)
+        self.admin(&format!("topic delete {topic} --if-exists"))?;
+        let data = format!("/proc/{}/root{}", self.nodes[0].id(), self.data.display());
+        testkit::try_eventually("the deletion of the segments", || {
+            let directories = (0..self.nodes.len()).map(|id| format!("{data}/{id}/data"));
+            let segments = directories.flat_map(|dir| steps::files_ending(dir.as_ref(), "log"));
+            let bytes: u64 = segments.filter_map(|path| Some(path.metadata().ok()?.len())).sum();
+            bytes <= INTERNAL_BYTES_MAX * self.nodes.len() as u64
+        })
     }
 
     /// The client properties for the TLS listeners.
@@ -182,14 +198,13 @@ impl Drop for Deployment {
 /// Writes the settings of a node, formats its directory if necessary, and returns its command.
 fn prepare(
     software: Software,
-    home: &Path,
+    [home, data]: [&Path; 2],
     volume: Option<&Gp3Volume>,
     id: usize,
     all: &[Addresses],
 ) -> Result<Command, String> {
     let (Addresses { plaintext, tls, controller }, count) = (&all[id], all.len());
     let clients = format!("PLAINTEXT://{plaintext},SSL://{tls}");
-    let data = volume.map_or(home.to_owned(), |volume| volume.path.join(format!("{software:?}")));
     let launch = |name: &str| volume.map_or_else(|| Command::new(name), |on| on.command(name));
     let mut settings = format!(
         "log.dirs={data}/{id}/data\nadvertised.listeners={clients}\nssl.keystore.type=PEM\n\
@@ -222,7 +237,7 @@ fn prepare(
     settings += &format!(
         "controller.quorum.voters={}\noffsets.topic.replication.factor={count}\n\
          transaction.state.log.replication.factor={count}\ntransaction.state.log.min.isr=1\n\
-         log.segment.delete.delay.ms=1000\n",
+         log.segment.delete.delay.ms=200\n",
         voters.collect::<Vec<_>>().join(",")
     );
     write(&file, &settings)?;

@@ -10,7 +10,7 @@ use crate::support::steps::{self, Done};
 
 pub(crate) const NAMES: [&str; 20] = [
     "kafka",
-    "producers",
+    "highest-rate",
     "gp3",
     "rates",
     "synchronous",

@@ -5,6 +5,7 @@ use crate::bench::comparison::fairness::{self, Metric, Window};
 use crate::bench::comparison::java_client::{JavaClient, Reply};
 use crate::bench::comparison::loads::{self, Driver, Load, Pattern, TRANSACTION_RECORDS};
 use crate::bench::deployment::Deployment;
+use crate::bench::disks::GP3_BYTES_PER_S;
 use crate::bench::measure::number;
 use crate::bench::saturation;
 use crate::support::steps::{self, Done, program, write};
@@ -14,6 +15,8 @@ use testkit::Command;
 /// The load runs for this time before a measurement window starts, so that connection setup is not
 /// measured.
 const LEAD_IN_MS: u64 = 1000;
+/// At full speed, this time fills the page cache or the journal, so that the disk sets the rate.
+const FULL_SPEED_LEAD_IN_MS: u64 = 15_000;
 const LOADGEN_TIMEOUT: &str = "120s";
 
 type Values = Vec<(Metric, f64)>;
@@ -38,6 +41,13 @@ struct Observed {
     sent_bytes: f64,
 }
 
+impl Observed {
+    /// The records per second that were both acknowledged and consumed.
+    fn per_s(&self, duration_ms: u64) -> f64 {
+        self.acknowledged.min(self.consumed) * 1e3 / duration_ms as f64
+    }
+}
+
 /// Runs loads through either client, loadgen or Kafka's Java client. The Java client's JVM starts
 /// on first use, and again after a failure.
 #[derive(Default)]
@@ -57,27 +67,33 @@ impl Drivers {
             write(&route.brokers.home.join("payload.json"), &loads::json_text())?;
         }
         flush_dirty_pages()?;
-        let ((values, is_sustained), busy) = saturation::watch(|| match load.pattern {
-            Pattern::Scheduled => self.follow_schedule(route, load, duration_ms),
-            Pattern::Synchronous | Pattern::Transactions => {
-                Ok((self.wait_for_each(route, load, duration_ms)?, true))
-            }
-            Pattern::Reread | Pattern::CatchUp => Ok((self.read(route, load, duration_ms)?, true)),
+        let (window, busy) = saturation::watch(|| {
+            let values = match load.pattern {
+                Pattern::Scheduled => return self.follow_schedule(route, load, duration_ms),
+                Pattern::FullSpeed => at_full_speed(route, load, duration_ms)?,
+                Pattern::Synchronous | Pattern::Transactions => {
+                    self.wait_for_each(route, load, duration_ms)?
+                }
+                Pattern::Reread | Pattern::CatchUp => self.read(route, load, duration_ms)?,
+            };
+            Ok(Window::sustained(0.0, values))
         })?;
-        Ok(Window { is_sustained, busy, values })
+        Ok(Window { busy, ..window })
     }
 
-    /// Also returns whether the broker sustained the rate.
     fn follow_schedule(
         &mut self,
         route: Route<'_>,
         load: &Load,
         duration_ms: u64,
-    ) -> Result<(Values, bool), String> {
+    ) -> Result<Window, String> {
         let brokers = route.brokers;
         let written_bytes = brokers.disk_written_bytes()?;
         let seen = match route.driver {
-            Driver::Loadgen => loadgen_window(route, load, duration_ms)?,
+            Driver::Loadgen => {
+                let flags = format!("--rate {} --warmup {LEAD_IN_MS}ms", load.rate);
+                loadgen_window(route, load, &flags, duration_ms)?
+            }
             Driver::Java => {
                 let reply = self.java_produce(route, load, duration_ms)?;
                 Observed {
@@ -103,7 +119,8 @@ impl Drivers {
             values.push((Metric::MEMORY, brokers.resident_mb()?));
         }
         let scheduled = (load.rate * duration_ms) as f64 / 1e3;
-        Ok((values, fairness::is_sustained(scheduled, seen.acknowledged, seen.consumed)))
+        let is_sustained = fairness::is_sustained(scheduled, seen.acknowledged, seen.consumed);
+        Ok(Window { is_sustained, records_per_s: seen.per_s(duration_ms), busy: 0.0, values })
     }
 
     fn wait_for_each(
@@ -237,11 +254,27 @@ fn loadgen_produce(route: Route<'_>, load: &Load, flags: &str) -> Result<String,
     Ok(result)
 }
 
-fn loadgen_window(route: Route<'_>, load: &Load, duration_ms: u64) -> Result<Observed, String> {
+/// Measures the share of a gp3 volume's bandwidth that the records' values get.
+fn at_full_speed(route: Route<'_>, load: &Load, duration_ms: u64) -> Result<Values, String> {
+    let lead_in_ms = FULL_SPEED_LEAD_IN_MS.min(duration_ms);
+    let flags = format!("--rate max --key uniform:1000000 --warmup {lead_in_ms}ms");
+    let seen = loadgen_window(route, load, &flags, duration_ms)?;
+    let bytes_per_s = seen.per_s(duration_ms) * load.record_bytes as f64;
+    Ok(vec![
+        (Metric::CPU, seen.broker_cpu_s * 1e6 / seen.acknowledged),
+        (Metric::DISK_SHARE, 100.0 * bytes_per_s / GP3_BYTES_PER_S),
+    ])
+}
+
+/// `flags` set the rate and the warm-up.
+fn loadgen_window(
+    route: Route<'_>,
+    load: &Load,
+    flags: &str,
+    duration_ms: u64,
+) -> Result<Observed, String> {
     let flags = format!(
-        "--rate {} --groups {} --consumers 1 --warmup {LEAD_IN_MS}ms --duration {duration_ms}ms \
-         --broker-pid {}",
-        load.rate,
+        "{flags} --groups {} --consumers 1 --duration {duration_ms}ms --broker-pid {}",
         load.groups,
         route.brokers.pids()
     );

@@ -35,6 +35,7 @@ impl Metric {
     pub(crate) const MEMORY: Self = Self::counted("Resident memory", "MB");
     /// The machine is saturated at this rate by definition, so that withholds no ratio.
     pub(crate) const HIGHEST_RATE: Self = Self::counted("Highest sustained rate", "records/s");
+    pub(crate) const DISK_SHARE: Self = Self::timed("Share of the disk", "% of its bandwidth");
     pub(crate) const P50: Self = Self::timed("End-to-end latency p50", "ms");
     pub(crate) const P99: Self = Self::timed("End-to-end latency p99", "ms");
     pub(crate) const WAIT_P50: Self = Self::timed("Producer's wait p50", "ms");
@@ -55,12 +56,19 @@ impl Metric {
 #[derive(Clone, Debug)]
 pub(crate) struct Window {
     pub(crate) is_sustained: bool,
+    /// The records per second that were both acknowledged and consumed, if the load has both.
+    pub(crate) records_per_s: f64,
     /// The share of the time in which the machine's CPUs were not idle.
     pub(crate) busy: f64,
     pub(crate) values: Vec<(Metric, f64)>,
 }
 
 impl Window {
+    /// The window of a load without a schedule.
+    pub(crate) fn sustained(busy: f64, values: Vec<(Metric, f64)>) -> Self {
+        Self { is_sustained: true, records_per_s: 0.0, busy, values }
+    }
+
     pub(crate) fn value(&self, metric: Metric) -> Option<f64> {
         self.values.iter().find(|(own, value)| *own == metric && value.is_finite()).map(|one| one.1)
     }
@@ -181,21 +189,18 @@ fn run_rounds(
     Ok(())
 }
 
-/// Measures one step of a rising rate, after one window of warm-up. No round is repeated. A side
-/// that is overloaded leaves `climbing`, and runs neither further rounds nor higher rates.
+/// Measures one step of a rising rate, given each side's index. No round is repeated. A side that is
+/// overloaded leaves `climbing`, and runs neither further rounds nor higher rates.
 pub(crate) fn climb(
     (rate, rounds): (u64, usize),
     climbing: &mut [bool; 2],
-    mut run: impl FnMut(usize, u64, Phase) -> Result<Window, String>,
+    mut run: impl FnMut(usize) -> Result<Window, String>,
 ) -> Result<Outcome, String> {
     let mut outcome = Outcome { rate, is_level: [true; 2], ..Outcome::default() };
-    for side in (0..2).filter(|side| climbing[*side]) {
-        run(side, rate, Phase::WarmUp)?;
-    }
     for side in (0..rounds).flat_map(order) {
         if climbing[side] {
             let windows = &mut outcome.windows[side];
-            windows.push(run(side, rate, Phase::Round)?);
+            windows.push(run(side)?);
             climbing[side] = windows.iter().filter(|one| !one.is_sustained).count() < MISSES_MAX;
         }
     }
@@ -207,7 +212,10 @@ mod tests {
     use super::*;
 
     fn window(cpu_s_per_million: f64, is_sustained: bool) -> Result<Window, String> {
-        Ok(Window { is_sustained, busy: 0.0, values: vec![(Metric::CPU, cpu_s_per_million)] })
+        Ok(Window {
+            is_sustained,
+            ..Window::sustained(0.0, vec![(Metric::CPU, cpu_s_per_million)])
+        })
     }
 
     /// Runs a warm-up whose windows have these CPU costs, and returns its result and the number of
@@ -266,7 +274,7 @@ mod tests {
     fn overloaded_broker_stops_climbing_and_the_other_continues() {
         let mut climbing = [true; 2];
         let steps = [10, 20, 30].map(|rate| {
-            let run = |side, rate, _| window(1.0, side == 0 || rate == 10);
+            let run = |side| window(1.0, side == 0 || rate == 10);
             let outcome = climb((rate, 3), &mut climbing, run).unwrap();
             (outcome.windows.each_ref().map(Vec::len), outcome.is_sustained(1))
         });

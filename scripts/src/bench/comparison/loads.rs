@@ -1,6 +1,7 @@
 //! The loads of the comparisons with Apache Kafka. Both clients, loadgen and Kafka's Java client,
 //! take their settings from here.
 
+use crate::bench::comparison::tuning::Tuning;
 use crate::bench::spread::thousands;
 use std::fmt::Write as _;
 
@@ -45,6 +46,8 @@ impl Fsync {
 pub(crate) enum Pattern {
     /// The producers follow a schedule, and each group has one consumer.
     Scheduled,
+    /// The producers send keyed records as fast as they can, and one consumer reads them.
+    FullSpeed,
     /// One producer waits for each acknowledgement.
     Synchronous,
     /// One producer commits after every `TRANSACTION_RECORDS`.
@@ -53,6 +56,19 @@ pub(crate) enum Pattern {
     Reread,
     /// As `Reread`, but the segments are evicted from the page cache before each pass.
     CatchUp,
+}
+
+/// How the rate and the producers' settings of a load are chosen.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Method {
+    /// Both brokers get the load's settings, at a rate that both sustain.
+    CommonRate,
+    /// Both brokers get the load's settings, and each window has a new topic.
+    NewTopics,
+    /// Each broker gets the settings with its lowest p99 at each of these rates, until one overloads it.
+    LowestLatency(&'static [u64]),
+    /// Each broker gets the settings with its highest sustained rate.
+    HighestRate,
 }
 
 pub(crate) const TRANSACTION_RECORDS: u64 = 10;
@@ -65,6 +81,7 @@ pub(crate) struct Load {
     pub(crate) name: &'static str,
     pub(crate) title: &'static str,
     pub(crate) pattern: Pattern,
+    pub(crate) method: Method,
     pub(crate) fsync: Fsync,
     /// Only the first driver runs the long rounds of a headline row.
     pub(crate) drivers: &'static [Driver],
@@ -86,6 +103,7 @@ pub(crate) const DEFAULT: Load = Load {
     name: "default",
     title: "Defaults",
     pattern: Pattern::Scheduled,
+    method: Method::CommonRate,
     fsync: Fsync::Defaults,
     drivers: &[Driver::Loadgen, Driver::Java],
     rate: 100_000,
@@ -100,11 +118,11 @@ pub(crate) const DEFAULT: Load = Load {
     partitions: 12,
 };
 /// A rate that leaves two cores idle time, and that Kafka can sustain with fsync.
-pub(crate) const LIGHT: Load =
+const LIGHT: Load =
     Load { name: "light", rate: 5_000, drivers: &[Driver::Java, Driver::Loadgen], ..DEFAULT };
-pub(crate) const WITH_FSYNC: Load =
+const WITH_FSYNC: Load =
     Load { name: "fsync", title: "Both with fsync", fsync: Fsync::Both, ..LIGHT };
-pub(crate) const WITHOUT_FSYNC: Load =
+const WITHOUT_FSYNC: Load =
     Load { name: "no-fsync", title: "Both without fsync", fsync: Fsync::Neither, ..LIGHT };
 pub(crate) const CATCH_UP: Load = Load {
     name: "catch-up",
@@ -132,19 +150,44 @@ const LARGE_BATCHES: Load = Load {
     linger_ms: 20,
     ..DEFAULT
 };
-/// Kafka handles one request of a connection at a time, so one producer would wait for each fsync in
-/// turn. The linger is the default of Kafka's Java producer.
-pub(crate) const EIGHT_PRODUCERS: Load = Load { rate: 10_000, linger_ms: 5, producers: 8, ..WIDE };
-pub(crate) const EIGHT_PRODUCERS_WITH_FSYNC: Load =
-    Load { name: WITH_FSYNC.name, title: WITH_FSYNC.title, fsync: Fsync::Both, ..EIGHT_PRODUCERS };
-pub(crate) const EIGHT_PRODUCERS_WITHOUT_FSYNC: Load = Load {
+pub(crate) const FASTEST_WITH_FSYNC: Load =
+    Load { method: Method::HighestRate, drivers: WIDE.drivers, rate: 100_000, ..WITH_FSYNC };
+pub(crate) const FASTEST_WITHOUT_FSYNC: Load = Load {
     name: WITHOUT_FSYNC.name,
     title: WITHOUT_FSYNC.title,
     fsync: Fsync::Neither,
-    ..EIGHT_PRODUCERS
+    ..FASTEST_WITH_FSYNC
+};
+const RISING: Method =
+    Method::LowestLatency(&[5_000, 20_000, 50_000, 100_000, 200_000, 400_000, 800_000]);
+pub(crate) const RISING_WITH_FSYNC: Load = Load { method: RISING, ..FASTEST_WITH_FSYNC };
+pub(crate) const RISING_WITHOUT_FSYNC: Load = Load { method: RISING, ..FASTEST_WITHOUT_FSYNC };
+pub(crate) const ON_SLOW_DISK: Load = Load { method: Method::LowestLatency(&[10_000]), ..WIDE };
+/// Keys spread each request over many partitions. The batch size and the linger are the defaults of
+/// Kafka's Java producer.
+pub(crate) const KEYED: Load = Load {
+    name: "keyed",
+    title: "Defaults, 288 keyed partitions",
+    pattern: Pattern::FullSpeed,
+    method: Method::NewTopics,
+    linger_ms: 5,
+    producers: 4,
+    partitions: 288,
+    ..WIDE
 };
 
-pub(crate) const HEADLINE: &[Load] = &[DEFAULT, LIGHT, WITH_FSYNC, WITHOUT_FSYNC, CATCH_UP];
+pub(crate) const ON_GP3: &[Load] = &[
+    ON_SLOW_DISK,
+    Load { method: ON_SLOW_DISK.method, ..FASTEST_WITH_FSYNC },
+    KEYED,
+    Load {
+        name: "keyed-fsync",
+        title: "Both with fsync, 288 keyed partitions",
+        fsync: Fsync::Both,
+        ..KEYED
+    },
+];
+pub(crate) const ON_ONE_NODE: &[Load] = &[DEFAULT, LIGHT, WITH_FSYNC, WITHOUT_FSYNC, CATCH_UP];
 pub(crate) const WAITING_PRODUCERS: &[Load] = &[
     SYNCHRONOUS,
     Load {
@@ -198,10 +241,19 @@ pub(crate) const OTHERS: &[Load] = &[
     Load { name: "partitions", title: "Many partitions", rate: 30_000, partitions: 1_000, ..WIDE },
     Load { name: "reread", title: "Reread of recent data", pattern: Pattern::Reread, ..CATCH_UP },
 ];
-pub(crate) const ON_THREE_NODES: &[Load] =
-    &[Load { rate: 20_000, ..DEFAULT }, Load { rate: 20_000, ..LARGE_BATCHES }];
+pub(crate) const REPLICATED: Load = Load { rate: 20_000, ..DEFAULT };
+pub(crate) const ON_THREE_NODES: &[Load] = &[REPLICATED, Load { rate: 20_000, ..LARGE_BATCHES }];
 
 impl Load {
+    pub(crate) fn tuned(&self, tuning: Tuning, rate: u64) -> Self {
+        let Tuning { batch_bytes, linger_ms, producers } = tuning;
+        Self { rate, batch_bytes, linger_ms, producers, ..*self }
+    }
+
+    pub(crate) fn is_tuned(&self) -> bool {
+        matches!(self.method, Method::LowestLatency(_) | Method::HighestRate)
+    }
+
     pub(crate) fn only_reads(&self) -> bool {
         matches!(self.pattern, Pattern::Reread | Pattern::CatchUp)
     }
@@ -211,9 +263,12 @@ impl Load {
         self.is_tls || self.compression.is_some() || self.pattern == Pattern::Transactions
     }
 
+    /// A `rate` of 0 stands for a figure that has no single rate.
     pub(crate) fn label(&self, rate: u64) -> String {
         match self.pattern {
-            Pattern::Scheduled => format!("{}, {} records/s", self.title, thousands(rate)),
+            Pattern::Scheduled if rate > 0 => {
+                format!("{}, {} records/s", self.title, thousands(rate))
+            }
             _ => self.title.to_owned(),
         }
     }
@@ -225,6 +280,10 @@ impl Load {
         };
         let [weir, kafka] = self.fsync.settings();
         let differences = [
+            (
+                !self.is_tuned(),
+                format!(", `batch.size={}` and `linger.ms={}`", self.batch_bytes, self.linger_ms),
+            ),
             (self.is_tls, ", over TLS".to_owned()),
             (self.acks != DEFAULT.acks, format!(", with `acks={}`", self.acks)),
             (self.producers > 1, format!(", from {} producers", self.producers)),
@@ -235,6 +294,11 @@ impl Load {
             ),
             (weir.is_some(), format!(". Weir's topic has `{}`", weir.unwrap_or_default())),
             (kafka.is_some(), format!(". Kafka's topic has `{}`", kafka.unwrap_or_default())),
+            (
+                self.pattern == Pattern::FullSpeed,
+                ". The records have random keys, and the producers send as fast as they can"
+                    .to_owned(),
+            ),
             (
                 self.pattern == Pattern::Synchronous,
                 ". The producer waits for each acknowledgement, and there is no consumer"
@@ -261,11 +325,9 @@ impl Load {
         let differences =
             differences.into_iter().filter_map(|(applies, text)| applies.then_some(text));
         format!(
-            "{}: records have {} bytes of {values}, `batch.size={}` and `linger.ms={}`{}.",
+            "{}: records have {} bytes of {values}{}.",
             self.title,
             thousands(self.record_bytes),
-            self.batch_bytes,
-            self.linger_ms,
             differences.collect::<String>()
         )
     }

@@ -6,6 +6,7 @@
 pub(crate) mod charts;
 pub(crate) mod drivers;
 pub(crate) mod fairness;
+pub(crate) mod headline;
 pub(crate) mod highest_rate;
 pub(crate) mod java_client;
 pub(crate) mod loads;
@@ -13,3 +14,4 @@ pub(crate) mod rows;
 pub(crate) mod run;
 pub(crate) mod suites;
 pub(crate) mod tables;
+pub(crate) mod tuning;

@@ -56,7 +56,8 @@ impl Row {
             case: case.clone(),
             metric: metric.name.to_owned(),
             unit: metric.unit.to_owned(),
-            lower_is_better: ![Metric::THROUGHPUT, Metric::HIGHEST_RATE].contains(&metric),
+            lower_is_better: ![Metric::THROUGHPUT, Metric::HIGHEST_RATE, Metric::DISK_SHARE]
+                .contains(&metric),
             comparable: caveat.is_none(),
             caveat: caveat.map(str::to_owned),
             sustained,
@@ -139,8 +140,7 @@ pub(super) mod tests {
     const HIGH: [f64; 3] = [4.0, 5.0, 6.0];
 
     pub(crate) fn outcome(metric: Metric, rounds: [&[f64]; 2]) -> Outcome {
-        let window =
-            |value: &f64| Window { is_sustained: true, busy: 0.79, values: vec![(metric, *value)] };
+        let window = |value: &f64| Window::sustained(0.79, vec![(metric, *value)]);
         Outcome {
             windows: rounds.map(|side| side.iter().map(window).collect()),
             ..Outcome::default()

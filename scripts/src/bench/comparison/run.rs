@@ -2,10 +2,12 @@
 
 use crate::bench::comparison::drivers::{self, Drivers, Route};
 use crate::bench::comparison::fairness::{self, Metric, Outcome, Phase, Window};
+use crate::bench::comparison::headline;
 use crate::bench::comparison::highest_rate::{self, Offer};
-use crate::bench::comparison::loads::{DEFAULT, Driver, Load, Pattern};
+use crate::bench::comparison::loads::{DEFAULT, Driver, Load, Method, Pattern};
 use crate::bench::comparison::rows::{Case, Comparison};
-use crate::bench::comparison::suites::{Extent, Method, RATES, Suite, WINDOW_MS};
+use crate::bench::comparison::suites::{Extent, Suite, WINDOW_MS};
+use crate::bench::comparison::tuning::Tuning;
 use crate::bench::deployment::{Deployment, Software};
 use crate::bench::disks::Gp3Volume;
 use crate::bench::saturation;
@@ -16,6 +18,9 @@ use std::time::Instant;
 const SIDES: [Software; 2] = [Software::Weir, Software::Kafka];
 const WEIR: usize = 0;
 const KAFKA: usize = 1;
+const BOTH: [usize; 2] = [WEIR, KAFKA];
+/// The length of a window that only tries producer settings.
+const SEARCH_WINDOW_MS: u64 = 3000;
 /// While the JVM compiles, the CPU per record falls so slowly that shorter windows would look stable.
 const JIT_WINDOW_MS: u64 = 10_000;
 /// The warm-up of the JVM has at most this many further windows while the CPU cost is not stable.
@@ -30,36 +35,39 @@ pub(crate) fn run(suite: &Suite, extent: Extent<'_>) -> Result<Comparison, Strin
         notes: suite.notes(extent),
         ..Comparison::default()
     };
-    if suite.method == Method::Headline && extent.includes("startup") {
+    if suite.has_baselines && extent.includes("startup") {
         let (name, load) = ("startup".to_owned(), "Empty broker".to_owned());
         comparison.add(&Case { name, load, ..Case::default() }, &startups(extent.rounds)?);
     }
     if extent.only == ["startup"] {
         return Ok(comparison);
     }
-    let volume = (suite.method == Method::OnGp3).then(Gp3Volume::mount).transpose()?;
+    let volume = suite.is_on_gp3.then(Gp3Volume::mount).transpose()?;
     let [weir, kafka] =
         SIDES.map(|software| Deployment::start_on(volume.as_ref(), software, suite.nodes));
     let (sides, drivers, started) = ([weir?, kafka?], Drivers::default(), Instant::now());
-    let mut run = Run { sides, extent, comparison, drivers, topics: 0, started };
+    let mut run = Run { suite, sides, extent, comparison, drivers, topics: 0, started };
     // The rate leaves CPU time to the compiler threads.
     let (rate, windows) = if suite.nodes == 1 { (50_000, 5) } else { (10_000, 8) };
-    run.on_new_topic(&Load { rate: extent.scaled(rate), ..DEFAULT }, |run, load| {
+    run.on_new_topic(&BOTH, &Load { rate: extent.scaled(rate), ..DEFAULT }, |run, load| {
         if volume.is_some() {
             // A new journal zeroes its space once, which would use up a slow disk in the rounds.
             run.window(WEIR, Driver::Loadgen, load, JIT_WINDOW_MS)?;
         }
         run.warm_up_jvm(load, Driver::Java, 2)?;
         run.warm_up_jvm(load, Driver::Loadgen, windows)
-    });
-    run.comparison.require_every_load()?;
+    })?;
     for load in suite.loads.iter().filter(|load| extent.includes(load.name)) {
-        match suite.method {
-            Method::RisingRate => run.at_rising_rate(load),
-            method => run.at_common_rate(load, method),
-        }
-        if suite.method == Method::HighestRate {
-            run.at_highest_rate(load);
+        let measured = match load.method {
+            Method::CommonRate => run.at_common_rate(load),
+            Method::NewTopics => run.on_new_topics(load),
+            Method::LowestLatency(rates) => run.at_lowest_latency(load, rates),
+            Method::HighestRate => run.at_highest_rate(load),
+        };
+        if let Err(reason) = measured {
+            let failure = format!("{} failed: {}", load.title, reason.replace('\n', " "));
+            println!("{failure}");
+            run.comparison.failures.push(failure);
         }
     }
     Ok(run.comparison)
@@ -71,7 +79,7 @@ fn startups(rounds: usize) -> Result<Outcome, String> {
         let (broker, busy) = saturation::watch(|| Deployment::start(SIDES[side], 1))?;
         let values =
             vec![(Metric::STARTUP, broker.startup_s), (Metric::MEMORY, broker.resident_mb()?)];
-        outcome.windows[side].push(Window { is_sustained: true, busy, values });
+        outcome.windows[side].push(Window::sustained(busy, values));
     }
     Ok(outcome)
 }
@@ -91,6 +99,7 @@ fn floor(rate: u64, duration_ms: u64) -> Result<f64, String> {
 
 /// A suite in progress.
 struct Run<'a> {
+    suite: &'a Suite,
     sides: [Deployment; 2],
     extent: Extent<'a>,
     comparison: Comparison,
@@ -105,24 +114,35 @@ impl Run<'_> {
         format!("load-{}", self.topics)
     }
 
-    /// Creates a topic on both brokers for `body`, and records a failure. Deleting each topic
-    /// afterwards limits the disk space of a suite.
-    fn on_new_topic(&mut self, load: &Load, body: impl FnOnce(&mut Self, &Load) -> Done) {
+    /// Creates a topic on these sides for `body`. Deleting each topic afterwards limits the disk space
+    /// of a suite.
+    fn on_new_topic<T>(
+        &mut self,
+        sides: &[usize],
+        load: &Load,
+        body: impl FnOnce(&mut Self, &Load) -> Result<T, String>,
+    ) -> Result<T, String> {
         self.topics += 1;
         let topic = self.topic();
-        let created =
-            self.sides.iter().zip(load.fsync.settings()).try_for_each(|(side, setting)| {
-                side.create_topic(&topic, load.partitions, setting)?;
-                if load.only_reads() { drivers::fill(side, &topic, load) } else { Ok(()) }
-            });
+        let created = sides.iter().try_for_each(|&side| {
+            let brokers = &self.sides[side];
+            brokers.create_topic(&topic, load.partitions, load.fsync.settings()[side])?;
+            if load.only_reads() { drivers::fill(brokers, &topic, load) } else { Ok(()) }
+        });
         let measured = created.and_then(|()| body(self, load));
-        let deleted = self.sides.iter().try_for_each(|side| side.delete_topic(&topic));
-        if let Err(reason) = measured.and(deleted) {
-            let failure =
-                format!("{} failed: {}", load.label(load.rate), reason.replace('\n', " "));
-            println!("{failure}");
-            self.comparison.failures.push(failure);
-        }
+        let deleted = sides.iter().try_for_each(|&side| self.sides[side].delete_topic(&topic));
+        measured.and_then(|measured| deleted.map(|()| measured))
+    }
+
+    /// Runs a window of loadgen on a topic of its own, because it can write several gigabytes.
+    fn separate_window(&mut self, side: usize, load: &Load, ms: u64) -> Result<Window, String> {
+        self.on_new_topic(&[side], load, |run, load| run.window(side, Driver::Loadgen, load, ms))
+    }
+
+    /// The number and the length of the rounds of a load's first driver.
+    fn rounds_of(&self, load: &Load) -> (usize, u64) {
+        let is_long = headline::includes(self.suite.name, load) || load.method == Method::NewTopics;
+        self.extent.rounds_of(is_long)
     }
 
     fn window(
@@ -136,15 +156,21 @@ impl Run<'_> {
         let window = self.drivers.window(route, load, self.extent.shortened(duration_ms))?;
         let values = window.values.iter().take(3);
         let values = values.map(|(metric, value)| format!("{} {}; ", metric.name, figure(*value)));
+        let Load { batch_bytes, linger_ms, producers, .. } = *load;
+        let tuning = load.is_tuned().then_some(Tuning { batch_bytes, linger_ms, producers });
+        let tuning = tuning.map(|tuning| format!(", {tuning}")).unwrap_or_default();
+        let missed = match window.is_sustained {
+            true => String::new(),
+            false => format!("; rate missed, with {} records/s", figure(window.records_per_s)),
+        };
         println!(
-            "{:4} s  {}, {}, {}: {}machine {:.0}% busy{}",
+            "{:4} s  {}, {}, {}{tuning}: {}machine {:.0}% busy{missed}",
             self.started.elapsed().as_secs(),
             load.label(load.rate),
             driver.name(),
             SIDES[side].name(),
             values.collect::<String>(),
             100.0 * window.busy,
-            if window.is_sustained { "" } else { "; rate missed" }
         );
         Ok(window)
     }
@@ -164,29 +190,43 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn add(&mut self, load: &Load, driver: Driver, round_ms: u64, outcome: &Outcome) {
+    /// `tunings` are the settings of each side that had its own.
+    fn add(
+        &mut self,
+        load: &Load,
+        (driver, round_ms): (Driver, u64),
+        outcome: &Outcome,
+        tunings: [Option<Tuning>; 2],
+    ) {
+        let rate = if load.pattern == Pattern::Scheduled { outcome.rate } else { 0 };
         let case = Case {
             name: load.name.to_owned(),
-            load: load.label(outcome.rate),
+            load: load.label(rate),
             driver: Some(driver.name().to_owned()),
-            rate: if load.pattern == Pattern::Scheduled { outcome.rate } else { 0 },
+            rate,
             round_ms,
         };
         self.comparison.add(&case, outcome);
+        let had = |(side, tuning): (_, Option<_>)| Some(format!("{side:?} had {}", tuning?));
+        let settings: Vec<String> = SIDES.into_iter().zip(tunings).filter_map(had).collect();
+        if !settings.is_empty() {
+            self.comparison.notes.push(format!("{}: {}.", case.load, settings.join(", and ")));
+        }
     }
 
     /// Each driver starts at the rate that both brokers sustained with the previous one.
-    fn at_common_rate(&mut self, load: &Load, method: Method) {
+    fn at_common_rate(&mut self, load: &Load) -> Done {
         let mut rate = self.extent.scaled(load.rate);
         for &driver in load.drivers {
             let is_first = driver == load.drivers[0];
-            let (rounds, round_ms) = self.extent.rounds_of(method.has_long_rounds() && is_first);
-            let has_floor = method == Method::Headline && is_first && load.name == DEFAULT.name;
-            self.on_new_topic(&Load { rate, ..*load }, |run, load| {
+            let (rounds, round_ms) =
+                if is_first { self.rounds_of(load) } else { self.extent.rounds_of(false) };
+            let has_floor = self.suite.has_baselines && is_first && load.name == DEFAULT.name;
+            let outcome = self.on_new_topic(&BOTH, &Load { rate, ..*load }, |run, load| {
                 if is_first && load.has_own_code_path() {
                     run.warm_up_jvm(load, driver, 3)?;
                 }
-                let outcome = fairness::measure(load.rate, rounds, |side, rate, phase| {
+                fairness::measure(load.rate, rounds, |side, rate, phase| {
                     match (has_floor, side, phase) {
                         // A warm-up starts another rate, which has another floor.
                         (true, _, Phase::WarmUp) => run.comparison.floor.clear(),
@@ -195,54 +235,51 @@ impl Run<'_> {
                     }
                     let duration_ms = if phase == Phase::Round { round_ms } else { WINDOW_MS };
                     run.window(side, driver, &Load { rate, ..*load }, duration_ms)
+                })
+            })?;
+            rate = outcome.rate;
+            self.add(load, (driver, round_ms), &outcome, [None; 2]);
+        }
+        Ok(())
+    }
+
+    fn on_new_topics(&mut self, load: &Load) -> Done {
+        let (rounds, round_ms) = self.rounds_of(load);
+        let window = |side| self.separate_window(side, load, round_ms);
+        let outcome = fairness::climb((0, rounds), &mut [true; 2], window)?;
+        self.add(load, (Driver::Loadgen, round_ms), &outcome, [None; 2]);
+        Ok(())
+    }
+
+    fn at_highest_rate(&mut self, load: &Load) -> Done {
+        let (rounds, round_ms) = self.rounds_of(load);
+        let (outcome, tunings) =
+            highest_rate::measure(load.rate, rounds, |side, Offer { rate, tuning }, phase| {
+                let duration_ms = if phase == Phase::Round { round_ms } else { SEARCH_WINDOW_MS };
+                self.separate_window(side, &load.tuned(tuning, rate), duration_ms)
+            })?;
+        self.add(load, (Driver::Loadgen, round_ms), &outcome, tunings.map(Some));
+        Ok(())
+    }
+
+    /// The search at each rate starts from the settings of the previous one. Its windows are no
+    /// rounds, because the best of them owes some of its figure to luck.
+    fn at_lowest_latency(&mut self, load: &Load, rates: &[u64]) -> Done {
+        let (rounds, round_ms) = self.rounds_of(load);
+        let (mut tunings, mut climbing) = ([Tuning::FOR_LATENCY; 2], [true; 2]);
+        for &rate in rates {
+            let (rate, mut used) = (self.extent.scaled(rate), [None; 2]);
+            for side in BOTH.into_iter().filter(|side| climbing[*side]) {
+                tunings[side] = tunings[side].with_lowest_latency(|tuning| {
+                    self.separate_window(side, &load.tuned(tuning, rate), SEARCH_WINDOW_MS)
                 })?;
-                rate = outcome.rate;
-                run.add(load, driver, round_ms, &outcome);
-                Ok(())
-            });
-        }
-    }
-
-    /// Each window has its own topic, because it can write several gigabytes.
-    fn at_highest_rate(&mut self, load: &Load) {
-        let (rounds, round_ms) = self.extent.rounds_of(true);
-        let start = Offer { rate: load.rate, producers: load.producers };
-        let found =
-            highest_rate::measure(start, rounds, |side, Offer { rate, producers }, phase| {
-                let duration_ms = if phase == Phase::Round { round_ms } else { WINDOW_MS };
-                let mut window = None;
-                self.on_new_topic(&Load { rate, producers, ..*load }, |run, load| {
-                    window = Some(run.window(side, Driver::Loadgen, load, duration_ms)?);
-                    Ok(())
-                });
-                window.ok_or_else(|| "a window failed".to_owned())
-            });
-        let (name, title) = (load.name.to_owned(), load.title);
-        match found {
-            Ok((outcome, [weir, kafka])) => {
-                let driver = Some(Driver::Loadgen.name().to_owned());
-                let case = Case { name, load: title.to_owned(), driver, rate: 0, round_ms };
-                self.comparison.add(&case, &outcome);
-                self.comparison.notes.push(format!(
-                    "{title}: at the highest rate, the number of producers was {weir} for Weir and \
-                     {kafka} for Kafka."
-                ));
+                used[side] = Some(tunings[side]);
             }
-            Err(why) => {
-                self.comparison.failures.push(format!("{title} has no highest rate: {why}"))
-            }
+            let outcome = fairness::climb((rate, rounds), &mut climbing, |side| {
+                self.separate_window(side, &load.tuned(tunings[side], rate), round_ms)
+            })?;
+            self.add(load, (Driver::Loadgen, round_ms), &outcome, used);
         }
-    }
-
-    fn at_rising_rate(&mut self, load: &Load) {
-        let ((rounds, round_ms), mut climbing) = (self.extent.rounds_of(false), [true; 2]);
-        for rate in RATES.map(|rate| self.extent.scaled(rate)) {
-            self.on_new_topic(&Load { rate, ..*load }, |run, load| {
-                let window = |side, _, _| run.window(side, Driver::Loadgen, load, round_ms);
-                let outcome = fairness::climb((rate, rounds), &mut climbing, window)?;
-                run.add(load, Driver::Loadgen, round_ms, &outcome);
-                Ok(())
-            });
-        }
+        Ok(())
     }
 }

@@ -2,81 +2,71 @@
 
 use crate::bench::comparison::fairness::ROUNDS_MIN;
 use crate::bench::comparison::loads::{self, Load};
+use crate::bench::comparison::{headline, tuning};
 use crate::support::steps::Done;
 
-/// A row of the README needs at least this number of rounds, of at least this length.
-pub(crate) const HEADLINE_ROUNDS: (usize, u64) = (5, 15_000);
 pub(crate) const WINDOW_MS: u64 = 5000;
 /// A trial run, which only checks the benchmark procedure, divides rates and record counts by this
 /// number.
 const TRIAL_DIVISOR: u64 = 20;
 const TRIAL_WINDOW_MS: u64 = 500;
-pub(crate) const RATES: [u64; 8] = [2000, 5000, 10_000, 20_000, 50_000, 100_000, 200_000, 400_000];
-
-/// How a suite measures its loads.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Method {
-    /// Each load runs at a rate that both brokers sustain.
-    CommonRate,
-    /// As `CommonRate`, in long rounds, and with the startup and the CPU floor.
-    Headline,
-    /// As `CommonRate`, in long rounds, and each broker then runs at its highest sustained rate.
-    HighestRate,
-    /// As `CommonRate`, in long rounds, with the data on a modelled gp3 volume.
-    OnGp3,
-    /// Each load runs at all `RATES`, until it overloads the broker.
-    RisingRate,
-}
-
-impl Method {
-    pub(crate) fn has_long_rounds(self) -> bool {
-        matches!(self, Self::Headline | Self::HighestRate | Self::OnGp3)
-    }
-}
 
 pub(crate) struct Suite {
     pub(crate) name: &'static str,
     pub(crate) title: &'static str,
-    pub(crate) method: Method,
     pub(crate) nodes: usize,
+    /// Whether the data is on a modelled gp3 volume.
+    pub(crate) is_on_gp3: bool,
+    /// Whether the suite also measures the startup and the CPU floor.
+    pub(crate) has_baselines: bool,
     pub(crate) loads: &'static [Load],
 }
 
 const ONE_NODE: Suite = Suite {
     name: "loads",
     title: "Other loads on one node",
-    method: Method::CommonRate,
     nodes: 1,
+    is_on_gp3: false,
+    has_baselines: false,
     loads: loads::OTHERS,
 };
 
+/// The suite of the README's chart.
+pub(crate) const RATES: Suite = Suite {
+    name: "rates",
+    title: "Latency against throughput, with each broker's best settings",
+    loads: &[loads::RISING_WITH_FSYNC, loads::RISING_WITHOUT_FSYNC],
+    ..ONE_NODE
+};
+
+/// The README has the rows of the suites in this order.
 pub(crate) const SUITES: &[Suite] = &[
+    RATES,
     Suite {
-        name: "kafka",
-        title: "Weir and Apache Kafka on one node",
-        method: Method::Headline,
-        loads: loads::HEADLINE,
+        name: "highest-rate",
+        title: "The highest sustained rate, with each broker's best settings",
+        loads: &[loads::FASTEST_WITH_FSYNC, loads::FASTEST_WITHOUT_FSYNC],
         ..ONE_NODE
     },
     Suite {
-        name: "producers",
-        title: "The highest sustained rate and the tail latency, with several producers",
-        method: Method::HighestRate,
-        loads: &[loads::EIGHT_PRODUCERS_WITH_FSYNC, loads::EIGHT_PRODUCERS_WITHOUT_FSYNC],
+        name: "replicas",
+        title: "Three nodes at replication factor 3",
+        nodes: 3,
+        loads: loads::ON_THREE_NODES,
+        ..ONE_NODE
+    },
+    Suite {
+        name: "kafka",
+        title: "Weir and Apache Kafka on one node",
+        has_baselines: true,
+        loads: loads::ON_ONE_NODE,
         ..ONE_NODE
     },
     Suite {
         name: "gp3",
         title: "One node on a modelled gp3 volume",
-        method: Method::OnGp3,
-        loads: &[loads::EIGHT_PRODUCERS_WITH_FSYNC, loads::EIGHT_PRODUCERS],
-        ..ONE_NODE
-    },
-    Suite {
-        name: "rates",
-        title: "Latency against rate",
-        method: Method::RisingRate,
-        loads: &[loads::WITH_FSYNC, loads::WITHOUT_FSYNC],
+        is_on_gp3: true,
+        loads: loads::ON_GP3,
         ..ONE_NODE
     },
     Suite {
@@ -86,13 +76,6 @@ pub(crate) const SUITES: &[Suite] = &[
         ..ONE_NODE
     },
     ONE_NODE,
-    Suite {
-        name: "replicas",
-        title: "Three nodes at replication factor 3",
-        nodes: 3,
-        loads: loads::ON_THREE_NODES,
-        ..ONE_NODE
-    },
 ];
 
 /// How much of a suite to run.
@@ -122,7 +105,7 @@ impl Extent<'_> {
     /// The number of rounds, and the length of each.
     pub(crate) fn rounds_of(&self, is_long: bool) -> (usize, u64) {
         match is_long && !self.is_trial {
-            true => (self.rounds.max(HEADLINE_ROUNDS.0), HEADLINE_ROUNDS.1),
+            true => (self.rounds.max(headline::ROUNDS.0), headline::ROUNDS.1),
             false => (self.rounds, self.shortened(WINDOW_MS)),
         }
     }
@@ -138,7 +121,7 @@ impl Suite {
             return Err(format!("a comparison needs --rounds {ROUNDS_MIN} or more"));
         }
         let mut names: Vec<&str> = self.loads.iter().map(|load| load.name).collect();
-        names.extend((self.method == Method::Headline).then_some("startup"));
+        names.extend(self.has_baselines.then_some("startup"));
         match extent.only.iter().find(|only| !names.contains(&only.as_str())) {
             Some(only) => Err(format!("--only {only} is not one of {}", names.join(", "))),
             None => Ok(()),
@@ -146,19 +129,23 @@ impl Suite {
     }
 
     pub(crate) fn notes(&self, extent: Extent<'_>) -> Vec<String> {
+        let tuned = format!(
+            "Each broker gets its best combination of `batch.size` {:?}, `linger.ms` {:?} and {:?} \
+             producers. loadgen shares the cores, so both brokers would sustain more on a machine of \
+             their own.",
+            tuning::BATCH_BYTES,
+            tuning::LINGER_MS,
+            tuning::PRODUCERS
+        );
         let general = [
             (extent.is_trial, "This is a trial at low rates. Its figures mean nothing."),
             (true, "By default, Weir acknowledges after fsync, and Kafka from the page cache."),
+            (self.loads.iter().any(Load::is_tuned), &tuned),
             (
-                self.method == Method::HighestRate,
-                "For the highest sustained rate, each broker gets the number of producers that \
-                 serves it best. loadgen shares the cores, so both brokers would sustain more on a \
-                 machine of their own.",
-            ),
-            (
-                self.method == Method::OnGp3,
+                self.is_on_gp3,
                 "The disk is a model of a gp3 volume with 1 ms of latency, 3,000 IOPS and 125 MiB/s, \
-                 under XFS. It has no jitter, and its process shares the cores.",
+                 under XFS. It has no jitter, and its process shares the cores. The page cache holds at \
+                 most 1 GiB of unwritten data for it, and is full before the share is measured.",
             ),
             (self.nodes > 1, "CPU, memory and disk writes are sums over the nodes."),
             (
@@ -185,6 +172,6 @@ mod tests {
         let extent = Extent { rounds: 3, only: &["tls".to_owned()], is_trial: false };
         assert_eq!(ONE_NODE.check(extent), Ok(()));
         assert!(ONE_NODE.check(Extent { rounds: 2, ..extent }).unwrap_err().contains("--rounds"));
-        assert!(SUITES[0].check(extent).unwrap_err().contains("--only tls"));
+        assert!(RATES.check(extent).unwrap_err().contains("--only tls"));
     }
 }

@@ -64,6 +64,14 @@ class Disk:
     def limit(self, limits: Limits) -> None:
         LIMITS.pack_into(self.control, 0, *limits)
 
+    def limit_page_cache(self, dirty_bytes: int) -> None:
+        """Delays buffered writes so that at most these bytes wait for the device."""
+        device = self.path.stat().st_dev
+        settings = Path(f"/sys/class/bdi/{os.major(device)}:{os.minor(device)}")
+        for name in ("max_bytes", "min_bytes"):
+            (settings / name).write_text(str(dirty_bytes))
+        (settings / "strict_limit").write_text("1")
+
     def counts(self) -> Counts:
         return Counts(*COUNTS.unpack_from(self.control, LIMITS.size))
 

@@ -8,6 +8,9 @@ from pathlib import Path
 
 from disk import GP3, Disk
 
+# With the kernel's default limit, the page cache would hide the disk for longer than a round.
+DIRTY_BYTES_MAX = 1 << 30
+
 
 def main() -> None:
     # These signals end xtask too, which closes standard input.
@@ -17,6 +20,7 @@ def main() -> None:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="weir-disks-")))
         disk = Disk(stack, home, has_cache=False)
         disk.limit(GP3)
+        disk.limit_page_cache(DIRTY_BYTES_MAX)
         print(disk.path, flush=True)
         sys.stdin.read()
 

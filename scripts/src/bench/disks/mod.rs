@@ -13,6 +13,8 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use testkit::{Command, Process};
 
+/// The bandwidth of `GP3` in `disk.py`.
+pub(crate) const GP3_BYTES_PER_S: f64 = 125.0 * 1024.0 * 1024.0;
 const PREREQUISITES: &str = "test -w /dev/fuse && test -w /dev/loop-control && unshare --mount true \
     && command -v mkfs.xfs && command -v cc && command -v python3";
 

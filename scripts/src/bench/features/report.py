@@ -3,9 +3,10 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from catalog import CPU, Feature, Figure
+from catalog import CPU, KAFKA, Feature, Figure
 
 SMALL, LARGE = 0, 1
+GOAL = 0.5
 PREFIXES: dict[str, list[tuple[float, str]]] = {
     CPU: [(1, "s"), (1e-3, "ms"), (1e-6, "µs")],
     "B": [(2**30, "GiB"), (2**20, "MiB"), (2**10, "KiB"), (1, "B")],
@@ -70,6 +71,17 @@ def table(header: str, rows: Iterable[list[str]]) -> list[str]:
     return ["\n".join(lines)] if len(lines) > 2 else []
 
 
+def conclusion(rows: list[Row]) -> list[str]:
+    """Counts the features that meet the goal at the larger size, and those that are worse."""
+    ratios = [r for row in rows if row.feature.peer == KAFKA and (r := row.ratio(LARGE)) is not None]
+    met, worse = sum(ratio <= GOAL for ratio in ratios), sum(ratio > 1 for ratio in ratios)
+    sentence = (
+        f"Of {len(ratios)} features that ran on both brokers, Weir needed at most half of Kafka's"
+        f" cost for {met}, and more than Kafka for {worse}, at the larger size."
+    )
+    return [sentence] if ratios else []
+
+
 def tables(rows: list[Row]) -> str:
     def own(row: Row) -> list[str]:
         figures = [shown(row.weir[SMALL]), shown(row.weir[LARGE]), optional(row.growth())]
@@ -88,4 +100,4 @@ def tables(rows: list[Row]) -> str:
     )
     parts += table(header, map(own, alone))
     parts += table("Failed feature|Cause", ([r.feature.name, r.failure] for r in rows if r.failure))
-    return "\n\n".join([*parts, LEGEND])
+    return "\n\n".join([*conclusion(measured), *parts, LEGEND])

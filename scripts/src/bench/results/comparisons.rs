@@ -1,9 +1,8 @@
 //! Stores the rounds of each comparison with Apache Kafka, and derives its tables and charts from them.
 
 use crate::bench::comparison::rows::Comparison;
-use crate::bench::comparison::suites::{Extent, Method, SUITES, Suite};
-use crate::bench::comparison::tables::HEADLINES;
-use crate::bench::comparison::{charts, run, tables};
+use crate::bench::comparison::suites::{Extent, RATES, SUITES, Suite};
+use crate::bench::comparison::{charts, headline, run, tables};
 use crate::bench::results::origin::Origin;
 use crate::bench::results::pages::replace_block;
 use crate::bench::results::store::Store;
@@ -46,6 +45,11 @@ impl Stored {
     }
 }
 
+/// The suites that have stored rounds. A new suite has none until its code is merged.
+pub(crate) fn measured(root: &Path) -> impl Iterator<Item = &'static Suite> {
+    SUITES.iter().filter(move |suite| root.join(folder(suite.name)).exists())
+}
+
 /// Measures a suite. The rounds of the loads that succeeded are stored even if others failed.
 pub(crate) fn measure(store: &Store, suite: &Suite) -> Done {
     let comparison =
@@ -65,22 +69,19 @@ fn write_all(store: &Store, files: &Files) -> Done {
 
 /// Writes the pages of all stored comparisons, and the README's table.
 pub(crate) fn render(store: &Store) -> Done {
-    for suite in SUITES {
+    for suite in measured(&store.root) {
         write_all(store, &of_suite(&store.root, suite)?)?;
     }
     write_all(store, &readme(&store.root)?)
 }
 
 /// The files of a comparison's folder.
-fn of_suite(root: &Path, Suite { name, title, method, .. }: &Suite) -> Result<Files, String> {
+fn of_suite(root: &Path, Suite { name, title, .. }: &Suite) -> Result<Files, String> {
     let (mut stored, folder) = (Stored::read(root, name)?, folder(name));
     let comparison = &stored.comparison;
     comparison.require_every_load()?;
-    let chart = match method {
-        Method::Headline => Some(charts::durability(comparison)?),
-        Method::RisingRate => Some(charts::latency_against_rate(comparison)?),
-        Method::CommonRate | Method::HighestRate | Method::OnGp3 => None,
-    };
+    let chart =
+        (*name == RATES.name).then(|| charts::latency_against_rate(comparison)).transpose()?;
     let image = chart.as_ref().map(|_| format!("![{title}](chart.svg)\n\n"));
     let page = format!(
         "# {name}\n\n{title}.\n\n{}A figure is the median of the rounds, with their range. \
@@ -90,26 +91,30 @@ fn of_suite(root: &Path, Suite { name, title, method, .. }: &Suite) -> Result<Fi
         stored.origin.sentence(),
         tables::report(comparison)
     );
-    if let Some(headline) = HEADLINES.iter().find(|headline| headline.suite == *name) {
-        stored.summary = headline.cells(comparison, true)?;
-        stored.summary.iter_mut().flatten().for_each(|cell| cell.retain(|mark| mark != '*'));
-    }
+    stored.summary = headline::cells(name, comparison, true)?;
+    stored.summary.iter_mut().flatten().for_each(|cell| cell.retain(|mark| mark != '*'));
     let files = [(format!("{folder}/README.md"), page), (Stored::path(name), stored.json())];
     Ok(files.into_iter().chain(chart.map(|svg| (format!("{folder}/chart.svg"), svg))).collect())
 }
 
-/// The README with the table of the stored comparisons.
+/// The README with the chart and the table of the stored comparisons.
 fn readme(root: &Path) -> Result<Files, String> {
-    let (mut cells, mut origins) = (Vec::new(), Vec::new());
-    for headline in &HEADLINES {
-        let stored = Stored::read(root, headline.suite)?;
+    let (mut cells, mut origins, mut chart) = (Vec::new(), Vec::new(), String::new());
+    for Suite { name, title, .. } in measured(root) {
+        let stored = Stored::read(root, name)?;
+        let own = headline::cells(name, &stored.comparison, false)?;
+        if *name == RATES.name {
+            chart = format!("[![{title}]({0}/chart.svg)]({0}/README.md)", folder(name));
+        } else if own.is_empty() {
+            continue;
+        }
         let headers = usize::from(!cells.is_empty());
-        cells.extend(headline.cells(&stored.comparison, false)?.into_iter().skip(headers));
+        cells.extend(own.into_iter().skip(headers));
         origins.push(stored.origin);
     }
     let block = format!("{}\n\n<sub>{}</sub>", tables::markdown(&cells), Origin::merged(origins));
     let page = replace_block(&steps::read(&root.join("README.md"))?, "kafka", &block)?;
-    Ok(vec![("README.md".to_owned(), page)])
+    Ok(vec![("README.md".to_owned(), replace_block(&page, RATES.name, &chart)?)])
 }
 
 /// Reports each table or chart that differs from its stored rounds, and rows of the README whose
@@ -123,9 +128,10 @@ pub(crate) fn complaints() -> Vec<String> {
             }
         })
     };
-    let derived = SUITES.iter().map(|suite| of_suite(&top(), suite)).chain([readme(&top())]);
-    let rounds = HEADLINES.iter().map(|headline| {
-        headline.require_long_rounds(&Stored::read(&top(), headline.suite)?.comparison)
+    let top = top();
+    let derived = measured(&top).map(|suite| of_suite(&top, suite)).chain([readme(&top)]);
+    let rounds = measured(&top).map(|Suite { name, .. }| {
+        headline::require_long_rounds(name, &Stored::read(&top, name)?.comparison)
     });
     derived.map(is_current).chain(rounds).filter_map(Result::err).collect()
 }

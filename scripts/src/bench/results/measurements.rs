@@ -9,6 +9,8 @@ use serde_json::Value;
 
 /// The flags of the headline run.
 const HEADLINE: &str = "--rate 100000 --partitions 12";
+/// The default leaves many figures of Kafka above their level, which flatters Weir.
+const FEATURES_WARM_UP: &str = "--warm-up=15";
 const FAILOVER_KILLS: usize = 20;
 
 fn number(json: &Value, pointer: &str) -> Result<f64, String> {
@@ -85,21 +87,34 @@ pub(crate) fn selftest(store: &Store) -> Done {
     keep_paragraph(store, "selftest", &result, "The full report is [report.txt](report.txt).")
 }
 
-/// Runs `cargo xtask bench NAME`, and stores its output. The page gets only its table.
-pub(crate) fn printed(store: &Store, name: &str, introduction: &str) -> Done {
-    let rounds = store.rounds.to_string();
-    let trial = (store.is_trial && name == "tiered").then_some("--trial");
-    let line: Vec<&str> = ["bench", name, "--rounds", &rounds].into_iter().chain(trial).collect();
+/// The output of `cargo xtask bench` with these arguments, without the lines of its steps.
+fn output_of(args: &[&str]) -> Result<String, String> {
     let xtask = std::env::current_exe().map_err(|error| error.to_string())?;
-    let output = steps::output(&xtask.to_string_lossy(), &line)?;
+    let output = steps::output(&xtask.to_string_lossy(), &[&["bench"], args].concat())?;
     let is_step_time = |line: &str| {
         let seconds = line.strip_prefix("    ").and_then(|rest| rest.strip_suffix(" s"));
         seconds.is_some_and(|seconds| seconds.parse::<f64>().is_ok())
     };
-    let lines = || output.lines().filter(|line| !line.starts_with("==>") && !is_step_time(line));
-    let table = lines().filter(|line| line.starts_with('|')).collect::<Vec<_>>().join("\n");
-    let raw = lines().collect::<Vec<_>>().join("\n");
+    let lines = output.lines().filter(|line| !line.starts_with("==>") && !is_step_time(line));
+    Ok(lines.collect::<Vec<_>>().join("\n"))
+}
+
+/// Runs `cargo xtask bench NAME`, and stores its output. The page gets only its table.
+pub(crate) fn printed(store: &Store, name: &str, introduction: &str) -> Done {
+    let rounds = store.rounds.to_string();
+    let trial = (store.is_trial && name == "tiered").then_some("--trial");
+    let raw = output_of(&Vec::from_iter([name, "--rounds", &rounds].into_iter().chain(trial)))?;
+    let table = raw.lines().filter(|line| line.starts_with('|')).collect::<Vec<_>>().join("\n");
     let page = format!("{introduction}\n\n{table}\n\n[output.txt](output.txt) has the raw output.");
     store.keep(&component(name), name, &page)?;
     steps::write(&store.dir(&component(name)).join("output.txt"), &(raw + "\n"))
+}
+
+/// Stores the report of `cargo xtask bench features`, which follows its lines of progress.
+pub(crate) fn features(store: &Store) -> Done {
+    let output =
+        output_of(&["features", if store.is_trial { "--trial" } else { FEATURES_WARM_UP }])?;
+    let (_, report) = output.split_once("\n\n").ok_or("bench features printed no report")?;
+    let method = "[Benchmarks](../../../docs/internals/benchmarks.md#features) has the method.";
+    store.keep(&component("features"), "features", &format!("{}\n{method}", report.trim()))
 }

@@ -1,8 +1,7 @@
 //! Writes the index `results/README.md`, and the marked text of the README.
 
-use crate::bench::comparison::suites::SUITES;
 use crate::bench::results::store::Store;
-use crate::bench::results::{plans, sweeps};
+use crate::bench::results::{comparisons, plans, sweeps};
 use crate::support::steps::{self, Done, files_ending, write};
 use std::fmt::Write as _;
 use std::path::Path;
@@ -13,12 +12,12 @@ The brokers and their clients shared one small virtual machine, so CPU time and 
 latency and peak throughput do. Each page names its command, commit and machine. [Performance](../docs/performance.md) has the method,
 and [index.html](index.html) shows all results on one page.
 ";
-const PLANS: &str = "Each plan has the best design under [the same rules](../docs/loadgen/capacity-planning.md), with its cost per month. Runs on three
-brokers validated only the small plan, at its own peak. The other plans ran at a fraction of their peak, which only calibrates the model, even where a stored
-report says validated. Kafka ran without its tiering plug-in. Each `report.md` starts with that fraction and with the plan's warnings, and names the runs that missed.
-Weir's tiered storage, on which the large plan's saving depends, is unverified with a cloud object store.
+const PLANS: &str = "Each plan has the best design under [the same rules](../docs/loadgen/capacity-planning.md), with its cost per month. A design is
+*validated* only if three brokers ran it at its own peak. The others ran at a fraction of their peak, which only calibrates the model. Each
+`report.md` starts with that fraction and with the plan's warnings, and names the runs that missed. Kafka ran without its tiering plug-in.
+Weir's tiered storage and its replication through the bucket are unverified with a cloud object store.
 
-The first plan is the README's load in one zone. The others are in three zones, with
+The first plan is the README's load in one zone, and the others are in three zones. Those without a scenario have
 `linger.ms=50` (100 for replication through the bucket) and batches of up to 1 MB. The brokers and loadgen shared one machine, so the
 latency objectives are loose, and the CPU times are approximate.";
 
@@ -63,12 +62,13 @@ pub(crate) fn index(results: &Path) -> Result<String, String> {
     let folders = pages.iter().filter_map(|page| page.parent()?.strip_prefix(results).ok());
     let mut components: Vec<String> = folders.map(|path| path.display().to_string()).collect();
     components.sort();
+    let suites = comparisons::measured(results.parent().unwrap_or(results));
     Ok(format!(
         "{index}\n## Capacity plans\n\n{PLANS}\n\n{}\n\n## [The README's run](default/README.md)\n\n{}\n\n\
          ## Comparisons with Apache Kafka\n\n{}\n## Components\n\n{}",
         plans::table(results)?,
         summary("default")?,
-        table(SUITES.iter().map(|suite| format!("comparisons/{}", suite.name)).collect())?,
+        table(suites.map(|suite| format!("comparisons/{}", suite.name)).collect())?,
         table(components)?
     ))
 }

@@ -1,4 +1,4 @@
-//! Plans four workloads, and measures each one's Weir design and Kafka design on three nodes.
+//! Plans six workloads, and measures each one's Weir design and Kafka design on three nodes.
 
 use crate::bench::deployment::{Deployment, Software};
 use crate::bench::results::store::Store;
@@ -12,8 +12,10 @@ const RUNS: &str = "--validate --max-rate 30k --duration 15s --warmup 3s";
 const TRIAL_RUNS: &str = "--validate --max-rate 4k --duration 4s --warmup 2s";
 
 /// The name of each workload, its own inputs, and those that it shares.
-const WORKLOADS: [(&str, &str, &str); 4] = [
+const WORKLOADS: [(&str, &str, &str); 6] = [
     ("default", "--target-rate 100000 --partitions 12", ""),
+    ("bucket", "--target-rate 100000 --partitions 12 --objective 2s", TUNED),
+    ("mixed", "--scenario benches/scenarios/shop.toml --zones 3 --objective 250ms", ""),
     (
         "small",
         "--target-rate 5MB --retention 3d --read-fanout 2 --consumers 6 --producers 12 --objective 500ms",
@@ -91,7 +93,10 @@ pub(crate) fn run(store: &Store) -> Done {
 pub(crate) fn table(results: &Path) -> Result<String, String> {
     let mut table =
         "| Plan | Inputs | Weir | Apache Kafka | Amazon MSK |\n|---|---|---|---|---|".to_owned();
-    for (size, inputs, _) in WORKLOADS {
+    // A new workload has no folder until its code is merged.
+    for (size, inputs, _) in
+        WORKLOADS.into_iter().filter(|one| results.join(format!("plan-{}", one.0)).exists())
+    {
         let json = steps::read(&results.join(format!("plan-{size}/plan.json")))?;
         let plan: Value =
             serde_json::from_str(&json).map_err(|why| format!("plan-{size}: {why}"))?;
@@ -104,7 +109,12 @@ pub(crate) fn table(results: &Path) -> Result<String, String> {
         let designs = ["recommended", "peer", "msk"].map(|name| {
             let number = |field: &str| plan[name][field].as_f64().unwrap_or_default().round();
             let (cost, instance) = (number("per_month") as u64, text(&plan[name]["instance_type"]));
-            format!("**{} USD**, {} × {instance}", thousands(cost), number("brokers"))
+            let marks = [
+                (plan[name]["bucket_replication"] == true, ", through the bucket"),
+                (plan[name]["proof"] == "validated", ", validated"),
+            ];
+            let marks = String::from_iter(marks.into_iter().filter(|one| one.0).map(|one| one.1));
+            format!("**{} USD**, {} × {instance}{marks}", thousands(cost), number("brokers"))
         });
         table += &format!(
             "\n| [{size}](plan-{size}/README.md) | `{inputs}` | {} |",
@@ -114,6 +124,6 @@ pub(crate) fn table(results: &Path) -> Result<String, String> {
     Ok(table)
 }
 
-pub(crate) fn names() -> [&'static str; 4] {
+pub(crate) fn names() -> [&'static str; 6] {
     WORKLOADS.map(|one| one.0)
 }

@@ -9,11 +9,12 @@ use crate::support::steps::{self, Done, program};
 use std::time::Instant;
 
 /// The published scenarios that have a function of their own.
-const MEASURED: [(&str, fn(&Store) -> Done); 7] = [
+const MEASURED: [(&str, fn(&Store) -> Done); 8] = [
     ("benches", benches::run),
     ("default", measurements::headline),
     ("plans", plans::run),
     ("plan-model", plan_model::run),
+    ("features", measurements::features),
     ("failover", measurements::failover),
     ("restart", measurements::restart),
     ("selftest", measurements::selftest),

@@ -24,7 +24,10 @@ impl Store {
             let copy = root.to_string_lossy();
             let _ = std::fs::remove_dir_all(&root);
             steps::output("mkdir", &["-p", &copy])?;
-            steps::output("cp", &["-R", "README.md", "results", &copy])?;
+            steps::output(
+                "cp",
+                &["-R", "--parents", "README.md", "results", "benches/scenarios", &copy],
+            )?;
         }
         Ok(Self { origin: Origin::of_commit(&top(), "HEAD")?, root, rounds, is_trial, plans })
     }
