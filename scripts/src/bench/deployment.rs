@@ -130,17 +130,20 @@ impl Deployment {
             .map(drop)
     }
 
-    /// Deletes the only topic of the user, and waits until its segments are gone, so that their
-    /// deletion does not slow down the next measurement.
-    pub(crate) fn delete_topic(&self, topic: &str) -> Done {
-        self.admin(&format!("topic delete {topic} --if-exists"))?;
+    /// Deletes the records of the only topic that has any, and waits until its segments are gone. The
+    /// topic stays, because its deletion would make Weir erase its journal during a later measurement.
+    pub(crate) fn empty_topic(&self, topic: &str) -> Done {
+        let retain =
+            |ms: i64| self.admin(&format!("config set topic {topic} retention.ms={ms} --yes"));
+        retain(1)?;
         let data = format!("/proc/{}/root{}", self.nodes[0].id(), self.data.display());
         testkit::try_eventually("the deletion of the segments", || {
             let directories = (0..self.nodes.len()).map(|id| format!("{data}/{id}/data"));
             let segments = directories.flat_map(|dir| steps::files_ending(dir.as_ref(), "log"));
             let bytes: u64 = segments.filter_map(|path| Some(path.metadata().ok()?.len())).sum();
             bytes <= INTERNAL_BYTES_MAX * self.nodes.len() as u64
-        })
+        })?;
+        retain(-1).map(drop)
     }
 
     /// The client properties for the TLS listeners.
@@ -209,7 +212,7 @@ fn prepare(
     let mut settings = format!(
         "log.dirs={data}/{id}/data\nadvertised.listeners={clients}\nssl.keystore.type=PEM\n\
          ssl.keystore.location={home}/server.pem\ngroup.initial.rebalance.delay.ms=0\n\
-         default.replication.factor={count}\n",
+         default.replication.factor={count}\nlog.retention.check.interval.ms=1000\n",
         data = data.display(),
         home = home.display()
     );
@@ -233,7 +236,7 @@ fn prepare(
         return Ok(command);
     }
     let voters = all.iter().enumerate().map(|(id, node)| format!("{id}@{}", node.controller));
-    // The short delay frees the disk space of a deleted topic before the next load is measured.
+    // The short delay frees the disk space of deleted segments before the next window is measured.
     settings += &format!(
         "controller.quorum.voters={}\noffsets.topic.replication.factor={count}\n\
          transaction.state.log.replication.factor={count}\ntransaction.state.log.min.isr=1\n\

@@ -35,7 +35,8 @@ impl Metric {
     pub(crate) const MEMORY: Self = Self::counted("Resident memory", "MB");
     /// The machine is saturated at this rate by definition, so that withholds no ratio.
     pub(crate) const HIGHEST_RATE: Self = Self::counted("Highest sustained rate", "records/s");
-    pub(crate) const DISK_SHARE: Self = Self::timed("Share of the disk", "% of its bandwidth");
+    /// The producers saturate the machine while they fill the page cache, which withholds no ratio either.
+    pub(crate) const DISK_SHARE: Self = Self::counted("Share of the disk", "% of its bandwidth");
     pub(crate) const P50: Self = Self::timed("End-to-end latency p50", "ms");
     pub(crate) const P99: Self = Self::timed("End-to-end latency p99", "ms");
     pub(crate) const WAIT_P50: Self = Self::timed("Producer's wait p50", "ms");

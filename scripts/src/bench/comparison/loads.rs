@@ -63,8 +63,8 @@ pub(crate) enum Pattern {
 pub(crate) enum Method {
     /// Both brokers get the load's settings, at a rate that both sustain.
     CommonRate,
-    /// Both brokers get the load's settings, and each window has a new topic.
-    NewTopics,
+    /// Both brokers get the load's settings, and no rate.
+    Unthrottled,
     /// Each broker gets the settings with its lowest p99 at each of these rates, until one overloads it.
     LowestLatency(&'static [u64]),
     /// Each broker gets the settings with its highest sustained rate.
@@ -169,7 +169,7 @@ pub(crate) const KEYED: Load = Load {
     name: "keyed",
     title: "Defaults, 288 keyed partitions",
     pattern: Pattern::FullSpeed,
-    method: Method::NewTopics,
+    method: Method::Unthrottled,
     linger_ms: 5,
     producers: 4,
     partitions: 288,
@@ -238,8 +238,9 @@ pub(crate) const OTHERS: &[Load] = &[
         producers: 200,
         ..WIDE
     },
-    Load { name: "partitions", title: "Many partitions", rate: 30_000, partitions: 1_000, ..WIDE },
     Load { name: "reread", title: "Reread of recent data", pattern: Pattern::Reread, ..CATCH_UP },
+    // It is the last load, because its partitions stay.
+    Load { name: "partitions", title: "Many partitions", rate: 30_000, partitions: 1_000, ..WIDE },
 ];
 pub(crate) const REPLICATED: Load = Load { rate: 20_000, ..DEFAULT };
 pub(crate) const ON_THREE_NODES: &[Load] = &[REPLICATED, Load { rate: 20_000, ..LARGE_BATCHES }];

@@ -18,7 +18,6 @@ use std::time::Instant;
 const SIDES: [Software; 2] = [Software::Weir, Software::Kafka];
 const WEIR: usize = 0;
 const KAFKA: usize = 1;
-const BOTH: [usize; 2] = [WEIR, KAFKA];
 /// The length of a window that only tries producer settings.
 const SEARCH_WINDOW_MS: u64 = 3000;
 /// While the JVM compiles, the CPU per record falls so slowly that shorter windows would look stable.
@@ -49,7 +48,7 @@ pub(crate) fn run(suite: &Suite, extent: Extent<'_>) -> Result<Comparison, Strin
     let mut run = Run { suite, sides, extent, comparison, drivers, topics: 0, started };
     // The rate leaves CPU time to the compiler threads.
     let (rate, windows) = if suite.nodes == 1 { (50_000, 5) } else { (10_000, 8) };
-    run.on_new_topic(&BOTH, &Load { rate: extent.scaled(rate), ..DEFAULT }, |run, load| {
+    run.on_new_topic(&Load { rate: extent.scaled(rate), ..DEFAULT }, |run, load| {
         if volume.is_some() {
             // A new journal zeroes its space once, which would use up a slow disk in the rounds.
             run.window(WEIR, Driver::Loadgen, load, JIT_WINDOW_MS)?;
@@ -60,9 +59,11 @@ pub(crate) fn run(suite: &Suite, extent: Extent<'_>) -> Result<Comparison, Strin
     for load in suite.loads.iter().filter(|load| extent.includes(load.name)) {
         let measured = match load.method {
             Method::CommonRate => run.at_common_rate(load),
-            Method::NewTopics => run.on_new_topics(load),
-            Method::LowestLatency(rates) => run.at_lowest_latency(load, rates),
-            Method::HighestRate => run.at_highest_rate(load),
+            Method::Unthrottled => run.on_new_topic(load, Run::unthrottled),
+            Method::LowestLatency(rates) => {
+                run.on_new_topic(load, |run, load| run.at_lowest_latency(load, rates))
+            }
+            Method::HighestRate => run.on_new_topic(load, Run::at_highest_rate),
         };
         if let Err(reason) = measured {
             let failure = format!("{} failed: {}", load.title, reason.replace('\n', " "));
@@ -114,34 +115,35 @@ impl Run<'_> {
         format!("load-{}", self.topics)
     }
 
-    /// Creates a topic on these sides for `body`. Deleting each topic afterwards limits the disk space
+    /// Creates a topic on both brokers for `body`. Emptying each topic afterwards limits the disk space
     /// of a suite.
     fn on_new_topic<T>(
         &mut self,
-        sides: &[usize],
         load: &Load,
         body: impl FnOnce(&mut Self, &Load) -> Result<T, String>,
     ) -> Result<T, String> {
         self.topics += 1;
         let topic = self.topic();
-        let created = sides.iter().try_for_each(|&side| {
-            let brokers = &self.sides[side];
-            brokers.create_topic(&topic, load.partitions, load.fsync.settings()[side])?;
-            if load.only_reads() { drivers::fill(brokers, &topic, load) } else { Ok(()) }
-        });
+        let created =
+            self.sides.iter().zip(load.fsync.settings()).try_for_each(|(side, setting)| {
+                side.create_topic(&topic, load.partitions, setting)?;
+                if load.only_reads() { drivers::fill(side, &topic, load) } else { Ok(()) }
+            });
         let measured = created.and_then(|()| body(self, load));
-        let deleted = sides.iter().try_for_each(|&side| self.sides[side].delete_topic(&topic));
-        measured.and_then(|measured| deleted.map(|()| measured))
+        let emptied = self.sides.iter().try_for_each(|side| side.empty_topic(&topic));
+        measured.and_then(|measured| emptied.map(|()| measured))
     }
 
-    /// Runs a window of loadgen on a topic of its own, because it can write several gigabytes.
+    /// Runs a window of loadgen and deletes its records, because they can be several gigabytes.
     fn separate_window(&mut self, side: usize, load: &Load, ms: u64) -> Result<Window, String> {
-        self.on_new_topic(&[side], load, |run, load| run.window(side, Driver::Loadgen, load, ms))
+        let window = self.window(side, Driver::Loadgen, load, ms)?;
+        self.sides[side].empty_topic(&self.topic()).map(|()| window)
     }
 
     /// The number and the length of the rounds of a load's first driver.
     fn rounds_of(&self, load: &Load) -> (usize, u64) {
-        let is_long = headline::includes(self.suite.name, load) || load.method == Method::NewTopics;
+        let is_long =
+            headline::includes(self.suite.name, load) || load.method == Method::Unthrottled;
         self.extent.rounds_of(is_long)
     }
 
@@ -222,7 +224,7 @@ impl Run<'_> {
             let (rounds, round_ms) =
                 if is_first { self.rounds_of(load) } else { self.extent.rounds_of(false) };
             let has_floor = self.suite.has_baselines && is_first && load.name == DEFAULT.name;
-            let outcome = self.on_new_topic(&BOTH, &Load { rate, ..*load }, |run, load| {
+            let outcome = self.on_new_topic(&Load { rate, ..*load }, |run, load| {
                 if is_first && load.has_own_code_path() {
                     run.warm_up_jvm(load, driver, 3)?;
                 }
@@ -243,7 +245,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn on_new_topics(&mut self, load: &Load) -> Done {
+    fn unthrottled(&mut self, load: &Load) -> Done {
         let (rounds, round_ms) = self.rounds_of(load);
         let window = |side| self.separate_window(side, load, round_ms);
         let outcome = fairness::climb((0, rounds), &mut [true; 2], window)?;
@@ -269,7 +271,7 @@ impl Run<'_> {
         let (mut tunings, mut climbing) = ([Tuning::FOR_LATENCY; 2], [true; 2]);
         for &rate in rates {
             let (rate, mut used) = (self.extent.scaled(rate), [None; 2]);
-            for side in BOTH.into_iter().filter(|side| climbing[*side]) {
+            for side in [WEIR, KAFKA].into_iter().filter(|side| climbing[*side]) {
                 tunings[side] = tunings[side].with_lowest_latency(|tuning| {
                     self.separate_window(side, &load.tuned(tuning, rate), SEARCH_WINDOW_MS)
                 })?;
