@@ -3,12 +3,15 @@
 
 use crate::bench::comparison::fairness::{Metric, Outcome, Phase, Window, order};
 use crate::bench::comparison::tuning::Tuning;
+use std::cmp::Ordering;
 
 /// The factor between the rates of the short windows.
 const COARSE_STEP: f64 = 1.5;
 /// The factor between the rates of the rounds, and so the resolution of the result.
 const FINE_STEP: f64 = 1.1;
-/// This number of the best settings in the short windows also runs in a whole round.
+/// This number of the best settings gets a second short window, because a stall of the machine can
+/// spoil one. The best of those then run in a whole round.
+const SEMIFINALISTS: usize = 9;
 const FINALISTS: usize = 3;
 const RATE_MIN: u64 = 100;
 
@@ -25,6 +28,10 @@ fn rounded(rate: f64) -> u64 {
     ((rate / unit).round() * unit) as u64
 }
 
+fn by_throughput((_, a): &(Tuning, Window), (_, b): &(Tuning, Window)) -> Ordering {
+    b.records_per_s.total_cmp(&a.records_per_s)
+}
+
 /// Returns the settings with which a broker has the highest throughput when it is overloaded, and
 /// that throughput.
 fn best_offer(
@@ -37,18 +44,26 @@ fn best_offer(
     let mut ranked = |tunings: Vec<Tuning>, rate, phase| {
         let one = |tuning| Ok((tuning, run(Offer { rate, tuning }, phase)?));
         let mut all = tunings.into_iter().map(one).collect::<Result<Vec<_>, String>>()?;
-        all.sort_by(|(_, a), (_, b)| b.records_per_s.total_cmp(&a.records_per_s));
+        all.sort_by(by_throughput);
         Ok::<_, String>(all)
     };
     let mut field = ranked(Tuning::all(), rate, Phase::WarmUp)?;
     // Only an overload separates the settings that sustain the rate.
     while field[0].1.is_sustained {
         let sustained = field.iter().filter(|(_, window)| window.is_sustained).count();
-        let best = field.iter().take(sustained.max(FINALISTS)).map(|one| one.0).collect();
+        let best = field.iter().take(sustained.max(SEMIFINALISTS)).map(|one| one.0).collect();
         rate = rounded(rate as f64 * COARSE_STEP);
         field = ranked(best, rate, Phase::WarmUp)?;
     }
-    let finalists = field.iter().take(FINALISTS).map(|one| one.0).collect();
+    field.truncate(SEMIFINALISTS);
+    field.extend(ranked(field.iter().map(|one| one.0).collect(), rate, Phase::WarmUp)?);
+    field.sort_by(by_throughput);
+    let mut finalists = Vec::new();
+    for (tuning, _) in field {
+        if finalists.len() < FINALISTS && !finalists.contains(&tuning) {
+            finalists.push(tuning);
+        }
+    }
     let (tuning, window) = ranked(finalists, rate, Phase::Round)?.swap_remove(0);
     Ok(Offer { rate: rounded(window.records_per_s.max(RATE_MIN as f64)), tuning })
 }
@@ -143,6 +158,20 @@ mod tests {
         })
         .unwrap();
         assert_eq!(tunings, [lasting; 2]);
+    }
+
+    #[test]
+    fn one_stalled_window_does_not_exclude_the_best_settings() {
+        let (all, has_stalled) = (Tuning::all(), std::cell::Cell::new(false));
+        let (_, tunings) =
+            found(1.0, |_, tuning, _| match all.iter().position(|one| *one == tuning) {
+                Some(0) if has_stalled.replace(true) => 108_000,
+                Some(0) => 80_000,
+                Some(1..6) => 90_000,
+                _ => 78_000,
+            })
+            .unwrap();
+        assert_eq!(tunings, [all[0]; 2]);
     }
 
     #[test]
