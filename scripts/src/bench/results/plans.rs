@@ -8,8 +8,6 @@ use serde_json::Value;
 use std::path::Path;
 
 const TUNED: &str = " --zones 3 --linger-ms 50 --batch-size 1000000";
-const RUNS: &str = "--validate --max-rate 30k --duration 15s --warmup 3s";
-const TRIAL_RUNS: &str = "--validate --max-rate 4k --duration 4s --warmup 2s";
 
 /// The name of each workload, its own inputs, and those that it shares.
 const WORKLOADS: [(&str, &str, &str); 6] = [
@@ -32,6 +30,17 @@ const WORKLOADS: [(&str, &str, &str); 6] = [
         TUNED,
     ),
 ];
+
+/// The flags of the runs. With small batches, three nodes of Kafka would saturate two cores at Weir's
+/// rate.
+fn runs(store: &Store, software: Software, shared: &str) -> String {
+    let flags = match software {
+        _ if store.is_trial => "4k --duration 4s --warmup 2s",
+        Software::Kafka if shared != TUNED => "3k --duration 15s --warmup 3s",
+        _ => "30k --duration 15s --warmup 3s",
+    };
+    format!("--validate --max-rate {flags}")
+}
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
@@ -57,8 +66,9 @@ fn described(plan: &Value, name: &str) -> String {
 /// Measures the plans that `--plan` names, or else all of them.
 pub(crate) fn run(store: &Store) -> Done {
     let only = &store.plans;
-    let runs = if store.is_trial { TRIAL_RUNS } else { RUNS };
-    let first = |inputs: &str, shared: &str| format!("plan {inputs}{shared} {runs}");
+    let first = |inputs: &str, shared: &str| {
+        format!("plan {inputs}{shared} {}", runs(store, Software::Weir, shared))
+    };
     let chosen = || {
         WORKLOADS.into_iter().filter(|one| only.is_empty() || only.iter().any(|name| name == one.0))
     };
@@ -67,6 +77,7 @@ pub(crate) fn run(store: &Store) -> Done {
     }
     let kafka = warm_kafka(store)?;
     for (size, inputs, shared) in chosen() {
+        let runs = runs(store, Software::Kafka, shared);
         let second = |from: &str, servers: &str, pids: &str| {
             format!(
                 "plan --from {from} {runs} --warmup-runs 0 --bootstrap-server {servers} --broker-pid {pids}"
