@@ -49,7 +49,7 @@ thead{display:table-header-group}tr{break-inside:avoid}details::details-content{
 pub(super) const NARROW_COLUMNS_MAX: usize = 4;
 
 /// Markup in which all text is escaped.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Html(String);
 
 impl Html {

@@ -160,21 +160,6 @@ struct Figures<'f> {
 }
 
 impl Comparison {
-    pub(super) fn summary_rows(&self) -> usize {
-        self.summary.len()
-    }
-
-    pub(super) fn summary(&self) -> Option<Html> {
-        #[derive(Template)]
-        #[template(ext = "html", source = r#"<div class="summary">{{ table }}</div>"#)]
-        struct Summary {
-            table: Html,
-        }
-        let (head, rows) = self.summary.split_first()?;
-        let table = html::table(&head.iter().map(String::as_str).collect::<Vec<_>>(), rows);
-        Some(Html::of(Summary { table }) + self.failures() + self.origin())
-    }
-
     pub(super) fn failures(&self) -> Html {
         self.failures.iter().map(|why| html::verdict(Gate::Failure, why)).collect()
     }
@@ -200,23 +185,45 @@ impl Comparison {
         })
     }
 
-    fn origin(&self) -> Html {
+    /// Names the code and the machine, and the command if `has_command` is set.
+    fn origin(&self, has_command: bool) -> Html {
         #[derive(Template)]
         #[template(ext = "html", source = r#"<p class="lead">{{ text }}</p>"#)]
         struct Origin {
             text: String,
         }
         let facts = [
-            ("Command", &self.command),
-            ("Version", &self.version),
-            ("Commit", &self.commit),
-            ("Sources", &self.sources),
-            ("Machine", &self.machine),
+            ("Command", self.command.as_ref().filter(|_| has_command)),
+            ("Version", self.version.as_ref()),
+            ("Commit", self.commit.as_ref()),
+            ("Sources", self.sources.as_ref()),
+            ("Machine", self.machine.as_ref()),
         ];
         let given =
-            facts.iter().filter_map(|(name, value)| Some(format!("{name}: {}. ", value.as_ref()?)));
+            facts.into_iter().filter_map(|(name, value)| Some(format!("{name}: {}. ", value?)));
         Html::of(Origin { text: given.collect() })
     }
+}
+
+/// The summaries of all comparisons. Those with the same header share one table.
+pub(super) fn summary(comparisons: &[&Comparison]) -> Html {
+    #[derive(Template)]
+    #[template(ext = "html", source = r#"<div class="summary">{{ table }}</div>"#)]
+    struct Summary {
+        table: Html,
+    }
+    let table = |head: &Vec<String>| {
+        let own = || comparisons.iter().filter(|one| one.summary.first() == Some(head));
+        let rows = Vec::from_iter(own().flat_map(|one| one.summary[1..].to_vec()));
+        let table = html::table(&Vec::from_iter(head.iter().map(String::as_str)), &rows);
+        let failures: Html = own().map(|one| one.failures()).collect();
+        let origins: Html = distinct(own().map(|one| one.origin(false))).into_iter().collect();
+        Html::of(Summary { table }) + failures + origins
+    };
+    distinct(comparisons.iter().filter_map(|one| one.summary.first()))
+        .into_iter()
+        .map(table)
+        .collect()
 }
 
 /// One sentence for each pair of systems, which counts the figures of all their comparisons.
@@ -270,6 +277,22 @@ mod tests {
         assert_eq!(standing(true, json!([[1], []])), Standing::NotComparable);
         let excluded = Row { comparable: false, ..row("p99", true, &json!([[1], [9]])) };
         assert!(!excluded.conclusion("Weir").contains('×'));
+    }
+
+    #[test]
+    fn summaries_with_one_header_share_a_table_that_names_each_origin_once() {
+        let of = |(header, figure, commit): (&str, &str, &str)| Comparison {
+            summary: vec![vec![header.to_owned()], vec![figure.to_owned()]],
+            commit: Some(commit.to_owned()),
+            ..Comparison::default()
+        };
+        let all =
+            [("A", "f1", "c1"), ("B", "f2", "c2"), ("A", "f3", "c1"), ("A", "f4", "c3")].map(of);
+        let html = summary(&Vec::from_iter(&all));
+        let places =
+            ["f1", "f3", "f4", "c1", "c3", "f2", "c2"].map(|text| html.find(text).unwrap());
+        assert!(places.is_sorted(), "{html}");
+        assert_eq!(["<table", "c1"].map(|text| html.matches(text).count()), [2, 1]);
     }
 
     #[test]

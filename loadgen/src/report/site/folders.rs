@@ -99,6 +99,8 @@ impl Inventory {
         let mut inventory = Self::default();
         inventory.visit(top, ".", 0);
         inventory.runs.sort_by_key(|run| std::cmp::Reverse(run.result.started_unix_ms));
+        // The charts follow the summary directly.
+        inventory.comparisons.sort_by_key(|(folder, _)| folder.chart.is_none());
         // The index page is published, so its error messages use relative paths.
         let prefix = top.join("").display().to_string();
         for why in &mut inventory.unreadable {

@@ -93,9 +93,8 @@ fn page(inventory: &Inventory) -> Html {
     let others: Vec<&Run> =
         runs.iter().filter(|run| named.is_none_or(|named| !std::ptr::eq(*run, named))).collect();
     let unreadable = inventory.unreadable.iter().map(|why| html::verdict(Gate::Failure, why));
-    let mut summarized: Vec<_> = inventory.comparisons.iter().map(|(_, one)| one).collect();
-    summarized.sort_by_key(|one| std::cmp::Reverse(one.summary_rows()));
-    let summary: Html = summarized.into_iter().filter_map(Comparison::summary).collect();
+    let summary =
+        comparison::summary(&Vec::from_iter(inventory.comparisons.iter().map(|one| &one.1)));
     let comparisons =
         inventory.comparisons.iter().map(|one| comparison_section(one, !summary.is_empty()));
     let comparisons: Html = comparisons.collect();
@@ -248,6 +247,32 @@ mod tests {
         let links = page.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next());
         let files: Vec<_> = links.filter(|link| !link.starts_with('#')).collect();
         assert_eq!(files, ["plan-small/report.html", "a%20%231/report.html"]);
+    }
+
+    #[test]
+    fn summary_compares_the_bills_of_weir_and_kafka_whichever_a_plan_recommends() {
+        let plan = |(own, peer, bill): (&str, &str, u32)| {
+            let design =
+                |software, bill| serde_json::json!({ "software": software, "per_month": bill });
+            let (own, peer) = (design(own, bill), design(peer, 100));
+            format!(r#"{{"format":"weir-loadgen-plan","recommended":{own},"peer":{peer}}}"#)
+        };
+        let [a, b, c, d] = [
+            ("Weir", "Kafka", 50),
+            ("Kafka", "Weir", 50),
+            ("Kafka", "Weir", 90),
+            ("Weir", "Kafka", 99),
+        ]
+        .map(plan);
+        let page = page_of(&[
+            ("a/plan.json", &a),
+            ("b/plan.json", &b),
+            ("c/plan.json", &c),
+            ("d/plan.json", &d),
+        ]);
+        let expected =
+            "less than Kafka in 1 capacity plan, more in 2, and the same within 5% in 1.";
+        assert!(page.contains(expected), "{page}");
     }
 
     #[test]
