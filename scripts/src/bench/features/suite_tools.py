@@ -21,7 +21,6 @@ TOOLS = Suite("tools", peer=None)
 CLIENTS = Suite("clients", peer=None)
 KCAT = "kcat"
 CODECS = ("none", "lz4", "zstd", "gzip")
-PLAN = Path(__file__).parents[4] / "results/plan-default/plan.json"
 RESULT = "loadgen-result"
 AVRO_FIELDS = [{"name": "user", "type": "long"}, {"name": "event", "type": "string"}]
 AVRO_SCHEMA = json.dumps({"type": "record", "name": "Event", "fields": AVRO_FIELDS})
@@ -112,9 +111,9 @@ def loadgen_report(t: Trial) -> None:
 @TOOLS.feature(500, "{} MB/s")
 def loadgen_plan(t: Trial) -> None:
     # The shell gives each run a new output directory.
-    plan = f'exec "$0" plan --from="$1" --target-rate={t.n}MB --output="$2/plans/$$"'
+    plan = f'exec "$0" plan --target-rate={t.n}MB --output="$1/plans/$$"'
     t.stack.callback(shutil.rmtree, t.home / "plans", ignore_errors=True)
-    t.time_command("sh", "-c", plan, t.loadgen, PLAN, t.home)
+    t.time_command("sh", "-c", plan, t.loadgen, t.home)
 
 
 @CLIENTS.feature(300, "{} groups")

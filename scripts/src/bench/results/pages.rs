@@ -17,7 +17,7 @@ const PLANS: &str = "Each plan has the best design under [the same rules](../doc
 `report.md` starts with that fraction and with the plan's warnings, and names the runs that missed. Kafka ran without its tiering plug-in.
 Weir's tiered storage and its replication through the bucket are unverified with a cloud object store.
 
-The first plan is the README's load in one zone, and the others are in three zones. Those without a scenario have
+The default plan is the README's load in one zone, and the others are in three zones. Those without a scenario have
 `linger.ms=50` (100 for replication through the bucket) and batches of up to 1 MB. The brokers and loadgen shared one machine, so the
 latency objectives are loose, and the CPU times are approximate.";
 

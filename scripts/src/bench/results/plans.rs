@@ -8,12 +8,13 @@ use serde_json::Value;
 use std::path::Path;
 
 const TUNED: &str = " --zones 3 --linger-ms 50 --batch-size 1000000";
+const TRIAL_RUNS: &str = "--validate --max-rate 4k --duration 4s --warmup 2s";
 
 /// The name of each workload, its own inputs, and those that it shares.
 const WORKLOADS: [(&str, &str, &str); 6] = [
-    ("default", "--target-rate 100000 --partitions 12", ""),
+    ("default", "--target-rate 100000 --partitions 12 --objective 500ms", ""),
     ("bucket", "--target-rate 100000 --partitions 12 --objective 2s", TUNED),
-    ("mixed", "--scenario benches/scenarios/shop.toml --zones 3 --objective 250ms", ""),
+    ("mixed", "--scenario benches/scenarios/shop.toml --zones 3 --objective 500ms", ""),
     (
         "small",
         "--target-rate 5MB --retention 3d --read-fanout 2 --consumers 6 --producers 12 --objective 500ms",
@@ -33,13 +34,14 @@ const WORKLOADS: [(&str, &str, &str); 6] = [
 
 /// The flags of the runs. With small batches, three nodes of Kafka would saturate two cores at Weir's
 /// rate.
-fn runs(store: &Store, software: Software, shared: &str) -> String {
-    let flags = match software {
-        _ if store.is_trial => "4k --duration 4s --warmup 2s",
-        Software::Kafka if shared != TUNED => "3k --duration 15s --warmup 3s",
-        _ => "30k --duration 15s --warmup 3s",
+fn runs(store: &Store, software: Software, workload: &str) -> String {
+    let rate = match (software, workload) {
+        _ if store.is_trial => return TRIAL_RUNS.to_owned(),
+        (Software::Kafka, "default") => "3k",
+        (Software::Kafka, "mixed") => "15k",
+        _ => "30k",
     };
-    format!("--validate --max-rate {flags}")
+    format!("--validate --max-rate {rate} --duration 15s --warmup 3s")
 }
 
 fn text(value: &Value) -> &str {
@@ -66,18 +68,22 @@ fn described(plan: &Value, name: &str) -> String {
 /// Measures the plans that `--plan` names, or else all of them.
 pub(crate) fn run(store: &Store) -> Done {
     let only = &store.plans;
-    let first = |inputs: &str, shared: &str| {
-        format!("plan {inputs}{shared} {}", runs(store, Software::Weir, shared))
+    let first = |size: &str, inputs: &str, shared: &str| {
+        format!("plan {inputs}{shared} {}", runs(store, Software::Weir, size))
     };
     let chosen = || {
         WORKLOADS.into_iter().filter(|one| only.is_empty() || only.iter().any(|name| name == one.0))
     };
     for (size, inputs, shared) in chosen() {
-        store.loadgen(&first(inputs, shared), &format!("target/plans/{size}"), "plan.json")?;
+        store.loadgen(
+            &first(size, inputs, shared),
+            &format!("target/plans/{size}"),
+            "plan.json",
+        )?;
     }
     let kafka = warm_kafka(store)?;
     for (size, inputs, shared) in chosen() {
-        let runs = runs(store, Software::Kafka, shared);
+        let runs = runs(store, Software::Kafka, size);
         let second = |from: &str, servers: &str, pids: &str| {
             format!(
                 "plan --from {from} {runs} --warmup-runs 0 --bootstrap-server {servers} --broker-pid {pids}"
@@ -92,7 +98,7 @@ pub(crate) fn run(store: &Store) -> Done {
             described(&plan, "recommended"),
             text(&plan["comparison"]),
             Software::Kafka.name(),
-            first(inputs, shared),
+            first(size, inputs, shared),
             second("weir", "SERVERS", "PIDS")
         );
         store.keep(&format!("plan-{size}"), "plans", &page)?;
