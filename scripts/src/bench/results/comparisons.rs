@@ -46,7 +46,7 @@ impl Stored {
 }
 
 /// The suites that have stored rounds. A new suite has none until its code is merged.
-pub(crate) fn measured(root: &Path) -> impl Iterator<Item = &'static Suite> {
+fn measured(root: &Path) -> impl Iterator<Item = &'static Suite> {
     SUITES.iter().filter(move |suite| root.join(folder(suite.name)).exists())
 }
 

@@ -1,7 +1,8 @@
 //! Writes the index `results/README.md`, and the marked text of the README.
 
+use crate::bench::comparison::suites::SUITES;
 use crate::bench::results::store::Store;
-use crate::bench::results::{comparisons, plans, sweeps};
+use crate::bench::results::{plans, sweeps};
 use crate::support::steps::{self, Done, files_ending, write};
 use std::fmt::Write as _;
 use std::path::Path;
@@ -43,7 +44,7 @@ pub(crate) fn index(results: &Path) -> Result<String, String> {
     };
     let table = |folders: Vec<String>| {
         let mut table = "| Folder | Result |\n|---|---|\n".to_owned();
-        for folder in folders {
+        for folder in folders.into_iter().filter(|folder| results.join(folder).exists()) {
             let name = folder.rsplit('/').next().unwrap_or(&folder);
             let _ = writeln!(table, "| [{name}]({folder}/README.md) | {} |", summary(&folder)?);
         }
@@ -62,13 +63,12 @@ pub(crate) fn index(results: &Path) -> Result<String, String> {
     let folders = pages.iter().filter_map(|page| page.parent()?.strip_prefix(results).ok());
     let mut components: Vec<String> = folders.map(|path| path.display().to_string()).collect();
     components.sort();
-    let suites = comparisons::measured(results.parent().unwrap_or(results));
     Ok(format!(
         "{index}\n## Capacity plans\n\n{PLANS}\n\n{}\n\n## [The README's run](default/README.md)\n\n{}\n\n\
          ## Comparisons with Apache Kafka\n\n{}\n## Components\n\n{}",
         plans::table(results)?,
         summary("default")?,
-        table(suites.map(|suite| format!("comparisons/{}", suite.name)).collect())?,
+        table(SUITES.iter().map(|suite| format!("comparisons/{}", suite.name)).collect())?,
         table(components)?
     ))
 }
