@@ -51,6 +51,23 @@ def run_main_job(command, shown):
     Block("sh", f"{command}\n", expected).check("".join(end))
 
 
+def run_step_to_plan(command):
+    """The README's broker stands in for the production cluster, after a short load."""
+    line = shlex.split(command.replace("prod:9092", "127.0.0.1:9092"))
+    short = ["--warmup", "0", "--duration", "2s"]
+    allowed = (0,) if line[1] in ("record", "plan") else (0, EXIT_INVALID_RUN)
+    if line[1] == "record":
+        load = ["-b", "127.0.0.1:9092", "--topic", "orders", "--rate", "50", "--consumers", "0"]
+        subprocess.run(["loadgen", *load, *short], check=False, capture_output=True)
+    elif line[1] != "plan":
+        line += short
+    done = subprocess.run(line, check=False, capture_output=True, text=True)
+    assert done.returncode in allowed, done.stdout + done.stderr
+    shown = Path(line[-1]).read_text() if line[1] == "record" else done.stdout
+    assert "orders" in shown, f"`{command}` omits the recorded topic: {shown}"
+    return ""
+
+
 def serve(cleanup):
     """Returns the broker's first line."""
     line = ["setpriv", "--pdeathsig", "TERM", "weir", "serve"]
@@ -66,6 +83,8 @@ def run(command, cleanup):
         return serve(cleanup)
     if re.match(r"((echo|printf) [^|]*\| *)?weir (topic|produce|consume|group) ", command):
         return subprocess.check_output(["bash", "-eo", "pipefail", "-c", command], text=True)
+    if command.startswith("loadgen "):
+        return run_step_to_plan(command)
     if command.startswith("cargo test"):
         call = f'run_shown("cargo", &{json.dumps(command.split()[1:])},'
         gate = (TOP / "scripts/src/check/gate.rs").read_text()
