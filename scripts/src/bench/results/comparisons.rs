@@ -5,7 +5,7 @@ use crate::bench::comparison::suites::{Extent, RATES, SUITES, Suite};
 use crate::bench::comparison::{charts, headline, run, tables};
 use crate::bench::results::origin::Origin;
 use crate::bench::results::pages::replace_block;
-use crate::bench::results::store::Store;
+use crate::bench::results::store::{Store, is_expected};
 use crate::support::steps::{self, Done, top, write};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -45,9 +45,11 @@ impl Stored {
     }
 }
 
-/// The suites that have stored rounds. A new suite has none until its code is merged.
+/// The suites that must have stored rounds.
 fn measured(root: &Path) -> impl Iterator<Item = &'static Suite> {
-    SUITES.iter().filter(move |suite| root.join(folder(suite.name)).exists())
+    SUITES.iter().filter(move |suite| {
+        is_expected(&root.join("results"), &format!("comparisons/{}", suite.name))
+    })
 }
 
 /// Measures a suite. The rounds of the loads that succeeded are stored even if others failed.

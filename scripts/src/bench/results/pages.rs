@@ -1,7 +1,7 @@
 //! Writes the index `results/README.md`, and the marked text of the README.
 
 use crate::bench::comparison::suites::SUITES;
-use crate::bench::results::store::Store;
+use crate::bench::results::store::{Store, is_expected};
 use crate::bench::results::{plans, sweeps};
 use crate::support::steps::{self, Done, files_ending, write};
 use std::fmt::Write as _;
@@ -44,7 +44,7 @@ pub(crate) fn index(results: &Path) -> Result<String, String> {
     };
     let table = |folders: Vec<String>| {
         let mut table = "| Folder | Result |\n|---|---|\n".to_owned();
-        for folder in folders.into_iter().filter(|folder| results.join(folder).exists()) {
+        for folder in folders.into_iter().filter(|folder| is_expected(results, folder)) {
             let name = folder.rsplit('/').next().unwrap_or(&folder);
             let _ = writeln!(table, "| [{name}]({folder}/README.md) | {} |", summary(&folder)?);
         }

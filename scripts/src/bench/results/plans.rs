@@ -1,7 +1,7 @@
 //! Plans six workloads, and measures each one's Weir design and Kafka design on three nodes.
 
 use crate::bench::deployment::{Deployment, Software};
-use crate::bench::results::store::Store;
+use crate::bench::results::store::{Store, is_expected};
 use crate::bench::spread::thousands;
 use crate::support::steps::{self, Done};
 use serde_json::Value;
@@ -110,9 +110,8 @@ pub(crate) fn run(store: &Store) -> Done {
 pub(crate) fn table(results: &Path) -> Result<String, String> {
     let mut table =
         "| Plan | Inputs | Weir | Apache Kafka | Amazon MSK |\n|---|---|---|---|---|".to_owned();
-    // A new workload has no folder until its code is merged.
     for (size, inputs, _) in
-        WORKLOADS.into_iter().filter(|one| results.join(format!("plan-{}", one.0)).exists())
+        WORKLOADS.into_iter().filter(|one| is_expected(results, &format!("plan-{}", one.0)))
     {
         let json = steps::read(&results.join(format!("plan-{size}/plan.json")))?;
         let plan: Value =

@@ -76,6 +76,23 @@ pub(crate) fn component(name: &str) -> String {
     format!("components/{name}")
 }
 
+/// The folders whose scenario is new or has changed, and can only be measured once its code is
+/// merged. Any other missing folder is an error, so that no result can be dropped unnoticed.
+const UNMEASURED: [&str; 7] = [
+    "comparisons/rates",
+    "comparisons/highest-rate",
+    "comparisons/replicas",
+    "comparisons/gp3",
+    "plan-default",
+    "plan-bucket",
+    "plan-mixed",
+];
+
+/// Whether the pages must show this folder of `results`.
+pub(crate) fn is_expected(results: &Path, folder: &str) -> bool {
+    !UNMEASURED.contains(&folder) || results.join(folder).exists()
+}
+
 pub(crate) const ROUNDS_DEFAULT: usize = 3;
 
 /// Deletes the raw data of sub-runs, and makes paths into the checkout relative.
@@ -90,4 +107,15 @@ fn prune(dir: &Path) -> Done {
         }
     }
     Ok(())
+}
+
+#[test]
+fn missing_folder_is_excused_only_if_it_is_listed_as_unmeasured() {
+    let results = testkit::temp_dir();
+    assert!(is_expected(results.path(), "comparisons/kafka"));
+    for folder in UNMEASURED {
+        assert!(!is_expected(results.path(), folder));
+        std::fs::create_dir_all(results.path().join(folder)).unwrap();
+        assert!(is_expected(results.path(), folder));
+    }
 }
