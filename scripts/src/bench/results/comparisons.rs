@@ -112,9 +112,9 @@ fn readme(root: &Path) -> Result<Files, String> {
         }
         let headers = usize::from(!cells.is_empty());
         cells.extend(own.into_iter().skip(headers));
-        origins.push(stored.origin);
+        origins.push((format!("[{name}]({}/README.md)", folder(name)), stored.origin));
     }
-    let block = format!("{}\n\n<sub>{}</sub>", tables::markdown(&cells), Origin::merged(origins));
+    let block = format!("{}\n\n<sub>{}</sub>", tables::markdown(&cells), Origin::summary(origins));
     let page = replace_block(&steps::read(&root.join("README.md"))?, "kafka", &block)?;
     Ok(vec![("README.md".to_owned(), replace_block(&page, RATES.name, &chart)?)])
 }

@@ -1,7 +1,7 @@
 //! Produces the published results.
 //!
 //! In: the names of scenarios, and a checkout without changes to its sources. Out: one folder per
-//! scenario in `results/`, and the figures in the README. Never: a figure without its
+//! scenario in `results/`, and the figures in the README. Never: a result without its
 //! command, version, commit, source hash and machine.
 
 pub(crate) mod benches;

@@ -42,21 +42,18 @@ impl Origin {
         })
     }
 
-    /// The sentences of several origins. Those that differ only in their scenario share one.
-    pub(crate) fn merged(origins: Vec<Self>) -> String {
-        let mut kept: Vec<Self> = Vec::new();
-        for origin in origins {
-            let scenario = origin.command.strip_prefix("cargo xtask results");
-            let is_alike = |other: &&mut Self| {
-                (&other.commit, &other.machine) == (&origin.commit, &origin.machine)
-                    && !(other.command.contains("--") || origin.command.contains("--"))
-            };
-            match kept.iter_mut().find(is_alike).zip(scenario) {
-                Some((other, scenario)) => other.command += scenario,
-                None => kept.push(origin),
+    /// One sentence for each version and machine, with the links to the pages that have the whole origin.
+    pub(crate) fn summary(links: Vec<(String, Self)>) -> String {
+        let mut groups: Vec<(String, String)> = Vec::new();
+        for (link, Self { version, machine, .. }) in links {
+            let place = format!("Version {version} ran on {machine}");
+            match groups.iter_mut().find(|(other, _)| *other == place) {
+                Some((_, links)) => *links += &format!(", {link}"),
+                None => groups.push((place, link)),
             }
         }
-        kept.iter().map(Self::sentence).collect::<Vec<_>>().join(" ")
+        let sentences = groups.iter().map(|(place, links)| format!("{place}: {links}."));
+        sentences.collect::<Vec<_>>().join(" ")
     }
 
     pub(crate) fn sentence(&self) -> String {
@@ -127,15 +124,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn origins_share_a_sentence_only_if_one_command_repeats_them_on_one_commit() {
-        let origin = |(scenario, commit): (&str, &str)| {
-            let [version, sources, machine] = ["1", "s", "m"].map(str::to_owned);
-            let command = format!("cargo xtask results {scenario}");
-            Origin { command, version, commit: commit.to_owned(), sources, machine }
+    fn results_share_a_sentence_only_if_their_version_and_machine_are_the_same() {
+        let origin = |texts: [&str; 3]| {
+            let [link, version, machine] = texts.map(str::to_owned);
+            let [command, commit, sources] = [(); 3].map(|()| link.clone());
+            (link, Origin { command, version, commit, sources, machine })
         };
-        let given = [("a", "x"), ("b", "y"), ("c --rounds 9", "x"), ("d", "x")];
-        let expected = [("a d", "x"), given[1], given[2]].map(|one| origin(one).sentence());
-        assert_eq!(Origin::merged(given.map(origin).into()), expected.join(" "));
+        let given = [["a", "1", "m"], ["b", "2", "m"], ["c", "1", "n"], ["d", "1", "m"]];
+        assert_eq!(
+            Origin::summary(given.map(origin).into()),
+            "Version 1 ran on m: a, d. Version 2 ran on m: b. Version 1 ran on n: c."
+        );
     }
 
     #[test]
