@@ -78,15 +78,8 @@ pub(crate) fn component(name: &str) -> String {
 
 /// The folders whose scenario is new or has changed, and can only be measured once its code is
 /// merged. Any other missing folder is an error, so that no result can be dropped unnoticed.
-const UNMEASURED: [&str; 7] = [
-    "comparisons/rates",
-    "comparisons/highest-rate",
-    "comparisons/replicas",
-    "comparisons/gp3",
-    "plan-default",
-    "plan-bucket",
-    "plan-mixed",
-];
+const UNMEASURED: [&str; 5] =
+    ["comparisons/rates", "comparisons/gp3", "plan-default", "plan-bucket", "plan-mixed"];
 
 /// Whether the pages must show this folder of `results`.
 pub(crate) fn is_expected(results: &Path, folder: &str) -> bool {
