@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_one_lucky_window_nor_one_stall_decides() {
+    fn one_lucky_or_stalled_window_does_not_decide_among_the_finalists() {
         let best = Tuning { linger_ms: 1, ..Tuning::FOR_LATENCY };
         for (disturbed, its_window, p99_ms) in [(Tuning::FOR_LATENCY, 1, 2.0), (best, 2, 90.0)] {
             let mut count = 0;
