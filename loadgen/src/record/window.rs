@@ -122,11 +122,7 @@ impl Window {
         let future = lookup.before(now_ms + slack_ms, &ends).await?;
         let mut timed = ends.clone();
         timed.retain(|name, ends| future.get(name) == Some(ends));
-        let first = lookup.before(now_ms - length_ms, &timed).await?;
-        let (from_ms, to_ms) =
-            active_part(lookup, (now_ms - length_ms, now_ms), (&first, &timed)).await?;
-        let topics = count_steps(lookup, (from_ms, to_ms), (&first, &timed)).await?;
-        let mut window = Self { from_ms, to_ms, topics };
+        let mut first = lookup.before(now_ms - length_ms, &timed).await?;
 
         timer::sleep_until(began + CHECK_TIME).await;
         let later = lookup.at(LATEST).await?;
@@ -146,6 +142,16 @@ impl Window {
             }
         };
         let gaps = Vec::from_iter(recent.keys().filter_map(|name| Some((name, gap(name)?))));
+
+        // Timestamps that are not the time of writing must not decide where the window lies.
+        for (name, _) in gaps.iter().filter(|(_, gap)| *gap == Gap::Timestamps) {
+            first.remove(*name);
+            timed.remove(*name);
+        }
+        let (from_ms, to_ms) =
+            active_part(lookup, (now_ms - length_ms, now_ms), (&first, &timed)).await?;
+        let topics = count_steps(lookup, (from_ms, to_ms), (&first, &timed)).await?;
+        let mut window = Self { from_ms, to_ms, topics };
         if !gaps.is_empty() {
             timer::sleep_until(began + WATCH_TIME).await;
             let last = lookup.at(LATEST).await?;

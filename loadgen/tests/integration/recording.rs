@@ -270,3 +270,27 @@ fn old_timestamps_in_one_partition_and_a_group_that_is_far_behind_are_recorded()
         file.lines().find_map(|line| line.strip_prefix("rate = ")).unwrap().parse().unwrap();
     assert!((0.5..2.0).contains(&(rate / written)), "{rate} for {written}");
 }
+
+#[test]
+#[ignore = "uses real time: cargo xtask check"]
+fn topic_with_late_timestamps_does_not_lengthen_the_window_of_the_others() {
+    let (broker, dir) = (start_broker(), temporary());
+    let address = &broker.address;
+    let (code, text, _) = std::thread::scope(|scope| {
+        block_on(async {
+            let mut timely = create(address, "timely", 1, Compression::None).await;
+            let mut late = create(address, "late", 1, Compression::None).await;
+            let now_ms = unix_ms();
+            write(&mut timely, 0, (now_ms - 20_000..now_ms).step_by(100)).await;
+            write(&mut late, 0, std::iter::once(now_ms - 300_000)).await;
+            let recording = scope.spawn(|| record(address, "all.toml", &dir));
+            while !recording.is_finished() {
+                write(&mut late, 0, std::iter::once(unix_ms() - 300_000)).await;
+                runtime::timer::sleep(std::time::Duration::from_millis(50)).await;
+            }
+            recording.join().unwrap()
+        })
+    });
+    assert!(code == 0 && text.contains("timestamps are not the time of writing"), "{text}");
+    assert!(text.contains("over 20 s") || text.contains("over 21 s"), "{text}");
+}
