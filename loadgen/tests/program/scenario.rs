@@ -88,6 +88,11 @@ fn plan_gives_each_topic_its_own_retention_and_the_partitions_that_its_consumers
     // At the peak, billing gets 8,000 records/s of 5 ms each, and clicks has 40 MB/s.
     assert_eq!(column(&tiered, "partitions"), [4.0, 40.0, 3.0, 20.0, 1.0]);
     assert_eq!(tiered["partitions"], 68.0);
+    let settings = tiered["recommended"]["settings"].as_array().unwrap();
+    let tiers = settings
+        .iter()
+        .filter_map(|one| one.as_str()?.strip_suffix(": remote.storage.enable=true"));
+    assert_eq!(Vec::from_iter(tiers), ["topics without compaction"]);
     assert!((tiered["target"]["read_fanout"].as_f64().unwrap() - 12.0 / 13.0).abs() < 0.01);
 
     let stored = dir.path().join("stored.json");

@@ -116,6 +116,12 @@ impl Design<'_> {
         let batch_bytes = self.mean.batch_bytes.max(self.mean.record_bytes + 1024.0).ceil();
         let is_tiered = layout.tiering && !self.question.offers.is_express();
         let is_large = batch_bytes > 1_048_576.0;
+        // Kafka cannot tier a compacted topic, so the bill keeps it on the brokers' disks.
+        let has_compacted = self.question.classes.iter().any(|one| one.retention.is_compacted);
+        let local_retention = format!("local.retention.ms={:.0}", local_s * 1e3);
+        let tiering = |applies: bool| {
+            lines([(applies, "remote.storage.enable=true"), (applies, &local_retention)])
+        };
         let topics = lines([
             (is_large, &format!("max.message.bytes={batch_bytes}")),
             (true, &format!("min.insync.replicas={}", min_insync_replicas(run, layout.replicas))),
@@ -124,8 +130,6 @@ impl Design<'_> {
                 &format!("retention.ms={:.0}", workload.retention_s * 1e3),
             ),
             (true, &format!("segment.bytes={:.0}", workload.store.segment_size)),
-            (is_tiered, "remote.storage.enable=true"),
-            (is_tiered, &format!("local.retention.ms={:.0}", local_s * 1e3)),
             (self.question.fixed.skips_fsync, "weir.durability=os"),
             (layout.bucket_replication, "weir.remote.replication.enable=true"),
         ]);
@@ -133,7 +137,8 @@ impl Design<'_> {
         let consumers = lines([(layout.follower_fetching, "client.rack=ZONE")]);
         let all = [
             ("brokers", self.broker_settings()),
-            ("topics", topics),
+            ("topics", [topics, tiering(is_tiered && !has_compacted)].concat()),
+            ("topics without compaction", tiering(is_tiered && has_compacted)),
             (JAVA_PRODUCERS, java),
             ("librdkafka producers", librdkafka),
             ("consumers", consumers),
