@@ -36,7 +36,7 @@ mod screen;
 pub(crate) mod target;
 mod topic_changes;
 pub(crate) mod topics;
-mod validity;
+pub(crate) mod validity;
 mod verification;
 pub(crate) mod warmup;
 mod watched_group;

@@ -17,7 +17,7 @@ const BUSY_ON_PURPOSE: f64 = 0.5;
 /// After reading a backlog, groups get as long again, and this many seconds, for the remaining lag.
 const CATCH_UP_S: f64 = 1.0;
 /// CPU steal time above this fraction gets a note.
-const STOLEN_MAX: f64 = 0.02;
+pub(crate) const STOLEN_MAX: f64 = 0.02;
 /// A fault that starts more than this number of seconds after its scheduled time causes a note in
 /// the report.
 const FAULT_LATE_S: f64 = 0.25;

@@ -4,6 +4,7 @@ use super::format::{figure, milliseconds};
 use super::measured::Step;
 use crate::exit::Failure;
 use crate::experiments::search::{TrialOutcome, evaluate_trial};
+use crate::run::validity::STOLEN_MAX;
 use crate::verdict::result::{Limit, Outcome, RunResult};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -53,6 +54,8 @@ fn cause_of(step: &Step, result: &RunResult, is_met: bool) -> (MissCause, String
         (Cluster, "the cluster was unreachable or rejected the load")
     } else if step.utilization.is_some_and(|share| share >= SATURATED) {
         (Machine, "the brokers and loadgen used all cores of this machine")
+    } else if step.utilization.is_some() && result.environment.stolen_share > STOLEN_MAX {
+        (Machine, "the host of this virtual machine took CPU time from the brokers")
     } else if result.embedded && limit == Some(Limit::Disk) {
         (Machine, "the disk of this machine limited the embedded brokers")
     } else if result.own_limit.is_some() || trial == TrialOutcome::Pass && step.is_own_limit {
@@ -196,6 +199,15 @@ pub(super) mod tests {
                 assert_eq!(with(&[symptom, limit, throttle]), Some(Cluster));
             }
         }
+        let stolen = |is_local: bool, share: f64| {
+            cause_after(|run| {
+                delay(run);
+                (run.embedded, run.environment.stolen_share) = (is_local, share);
+                run.resources.broker = is_local.then(Default::default);
+            })
+        };
+        let causes = [stolen(true, 0.14), stolen(true, 0.01), stolen(false, 0.14)];
+        assert_eq!(causes, [Machine, Cluster, Cluster].map(Some));
         let late = |run: &mut RunResult| {
             delay(run);
             run.latency.end_to_end.spoiled.push("p99".into());
