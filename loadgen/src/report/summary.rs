@@ -112,7 +112,12 @@ pub(crate) fn load_line(result: &RunResult) -> String {
         match option("batch-records").as_str() {
             "default" =>
                 format!("linger {} ms, batch {} B", option("linger-ms"), option("batch-size")),
-            records => format!("batches of {records} records"),
+            records => {
+                format!(
+                    "batches of {} records",
+                    records.parse().map_or(records.to_owned(), rounded)
+                )
+            }
         },
         match option("compression-type").as_str() {
             "none" => "uncompressed".to_owned(),

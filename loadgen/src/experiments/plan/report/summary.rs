@@ -89,6 +89,7 @@ impl Plan<'_> {
             figure(design.mean.fanout),
             match self.args.topics.len() {
                 0 => format!("retention {}", duration(workload.retention_s)),
+                1 => "1 topic with its own retention".to_owned(),
                 count => format!("{} with their own retention", quantity(count as f64, "topic")),
             },
             figure(design.layout.replicas),
