@@ -207,19 +207,6 @@ impl<'o> Question<'o> {
         self.costs.latency_ms + seconds * 1e3
     }
 
-    /// The mean load. Uploads for followers have the longest interval that the objective allows,
-    /// because that takes the fewest requests.
-    fn mean_load(&self, layout: Layout, at: &Conditions) -> Load {
-        let mut load = self.workload.load(layout, self.costs.partition_bytes_per_s);
-        for interval_s in TRANSIT_INTERVALS_S.into_iter().filter(|_| layout.bucket_replication) {
-            load.transit_interval_s = interval_s;
-            if self.p99_ms(&load, at) <= self.workload.objective_ms + 1e-9 {
-                break;
-            }
-        }
-        load
-    }
-
     /// The survivors lead all partitions, and can take over the replicas of the failed brokers. Rack
     /// awareness keeps those replicas in their zone while a broker is left there.
     fn shares(&self, load: &Load) -> Shares {
@@ -248,8 +235,35 @@ impl<'o> Question<'o> {
         [disk, provision(volume, &self.fixed, most)]
     }
 
+    /// Uploads for followers get the cheapest interval that the objective allows, or else the shortest
+    /// one. A longer interval can cost more, because its uploads may just exceed an object's size.
     pub(super) fn size(&self, hardware: &'o Hardware, layout: Layout) -> Design<'o> {
-        let mut design = self.size_resources(hardware, layout);
+        let load = self.workload.load(layout, self.costs.partition_bytes_per_s);
+        if !layout.bucket_replication {
+            return self.size_for(hardware, layout, load);
+        }
+        let at = self.conditions(&hardware.volume);
+        let loads =
+            TRANSIT_INTERVALS_S.map(|transit_interval_s| Load { transit_interval_s, ..load });
+        let is_allowed = |load: &Load| self.workload.is_met_by(self.p99_ms(load, &at));
+        let sized = |load| self.size_for(hardware, layout, load);
+        let ([.., shortest], mut designs) =
+            (loads, loads.into_iter().filter(is_allowed).map(sized));
+        let longest = designs.next().unwrap_or_else(|| sized(shortest));
+        if !longest.is_feasible() {
+            // A shorter interval only adds work for the brokers.
+            return longest;
+        }
+        let cheaper = |best: Design<'o>, next: Design<'o>| match next.per_month() < best.per_month()
+        {
+            true => next,
+            false => best,
+        };
+        designs.filter(Design::is_feasible).fold(longest, cheaper)
+    }
+
+    fn size_for(&self, hardware: &'o Hardware, layout: Layout, mean: Load) -> Design<'o> {
+        let mut design = self.size_resources(hardware, layout, mean);
         let memory_bytes = hardware.instance.memory_gb * 1e9;
         let most =
             led_bytes_max(&design.mean, &design.conditions, memory_bytes, self.workload.headroom);
@@ -260,11 +274,10 @@ impl<'o> Question<'o> {
         if self.offers.is_express() { design.with_express_limits() } else { design }
     }
 
-    fn size_resources(&self, hardware: &'o Hardware, layout: Layout) -> Design<'o> {
+    fn size_resources(&self, hardware: &'o Hardware, layout: Layout, mean: Load) -> Design<'o> {
         let (Self { workload, costs, fixed, .. }, Hardware { instance, volume, limits, .. }) =
             (self, hardware);
         let at = self.conditions(volume);
-        let mean = self.mean_load(layout, &at);
         let peak = Load { records_per_s: mean.records_per_s * workload.peak_factor, ..mean };
         let (shares, mean_traffic) = (self.shares(&mean), mean.traffic(&at));
         let usage = peak.usage(costs, &at, shares, true);
@@ -334,7 +347,7 @@ impl<'o> Question<'o> {
 
 impl Design<'_> {
     pub(super) fn is_fast_enough(&self) -> bool {
-        self.p99_ms <= self.question.workload.objective_ms + 1e-9
+        self.question.workload.is_met_by(self.p99_ms)
     }
 
     /// The lowest objective in whole milliseconds that this design meets.

@@ -99,6 +99,23 @@ fn more_load_or_retention_and_fixed_variables_never_lower_the_bill() {
     });
 }
 
+/// Each step of the objective allows a longer interval between the uploads for followers.
+#[test]
+fn looser_objective_never_raises_the_bill_of_replication_through_the_bucket() {
+    for_all(|seed, question, _| {
+        let question = question.with(|q| {
+            (q.costs.software, q.workload.zones) = (Software::Weir, 3.0);
+            (q.workload.mean.replicas, q.fixed.bucket_replication) = (3.0, Some(true));
+        });
+        let fastest_ms =
+            question.with(|q| q.workload.objective_ms = 0.0).unreachable_objective_ms();
+        let bills = [0.0, 100.0, 300.0, 600.0, 1200.0].map(|more_ms| {
+            bill(question.with(|q| q.workload.objective_ms = fastest_ms.unwrap() + more_ms))
+        });
+        assert!(bills.is_sorted_by(|a, b| *b <= a + 1e-6), "seed {seed}: {bills:?}");
+    });
+}
+
 #[test]
 fn no_design_in_an_exhaustive_search_is_cheaper() {
     for_all(|seed, question, random| {

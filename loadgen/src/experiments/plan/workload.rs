@@ -185,6 +185,10 @@ impl Workload {
         replicas - (replicas / self.zones).max(1.0)
     }
 
+    pub(super) fn is_met_by(&self, p99_ms: f64) -> bool {
+        p99_ms <= self.objective_ms + 1e-9
+    }
+
     pub(super) fn loses_a_zone(&self) -> bool {
         self.zones > 1.0 && self.failures > 0.0
     }
