@@ -112,6 +112,59 @@ fn plan_gives_each_topic_its_own_retention_and_the_partitions_that_its_consumers
     }
 }
 
+/// The oracle adds up the ten steps of both topics.
+#[test]
+fn plan_covers_the_highest_bytes_reads_and_records_of_a_scenario_and_no_more() {
+    let (steady, burst) = ([1.0; 10], [0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 10.0]);
+    let early = [5.0, 5.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0];
+    // A topic has a mean rate, a record size, a number of groups and its steps.
+    for topics in [
+        [(10_000.0, 100.0, 1.0, steady), (100.0, 1e5, 1.0, burst)],
+        [(10_000.0, 100.0, 1.0, burst), (100.0, 1e5, 1.0, steady)],
+        [(10_000.0, 100.0, 1.0, early), (100.0, 1e5, 1.0, burst)],
+        [(1000.0, 1e4, 1.0, steady), (100.0, 1e4, 20.0, burst)],
+    ] {
+        let table = |(at, (rate, size, groups, steps)): (usize, &(f64, f64, f64, [f64; 10]))| {
+            let steps = steps.map(|times| (times * rate).to_string()).join(",");
+            format!(
+                "[[load]]\nname = 't{at}'\nrate-profile = 'steps:{steps}'\nrecord-size = {size}\n\
+                 groups = {groups}\nbatch-records = 5\n"
+            )
+        };
+        let (dir, text) = (temporary(), String::from_iter(topics.iter().enumerate().map(table)));
+        let peak = |weight: fn(f64, f64) -> f64| {
+            let total = |step: usize| -> f64 {
+                topics.iter().map(|one| one.0 * one.3[step] * weight(one.1 + 9.0, one.2)).sum()
+            };
+            (0..10).map(total).fold((0..10).map(total).sum::<f64>() / 5.0, f64::max)
+        };
+        let expected = [peak(|_, _| 1.0), peak(|size, _| size), peak(|size, groups| size * groups)];
+        let planned = || {
+            let plan = json(&dir, "plan.json");
+            let [records, wire_bytes, groups] =
+                ["/design/peak_records_per_s", "/shape/wire_bytes", "/shape/groups"]
+                    .map(|pointer| plan.pointer(pointer).unwrap().as_f64().unwrap());
+            let bytes = records * (wire_bytes - 61.0 / 5.0);
+            [records, bytes, bytes * groups]
+        };
+        let (code, output) = run(&text, "plan", &dir);
+        assert_eq!(code, 0, "{output}");
+        let (found, first) = (planned(), json(&dir, "plan.json"));
+        let is_near = |at: usize| (found[at] / expected[at] - 1.0).abs() < 0.02;
+        assert!((0..3).all(is_near), "{found:?} instead of {expected:?} for\n{text}");
+        let own_peak = topics[1].0 * topics[1].3[9].max(2.0) * (topics[1].1 + 9.0);
+        assert_eq!(column(&first, "partitions")[1], (own_peak / 10e6).ceil(), "{text}");
+
+        let stored = dir.path().join("stored.json");
+        std::fs::write(&stored, first.to_string()).unwrap();
+        let from = ["plan", "--from", stored.to_str().unwrap()];
+        assert!(loadgen(&from, &dir).status.success());
+        assert!(found.iter().zip(planned()).all(|(a, b)| (a / b - 1.0).abs() < 1e-9));
+        assert!(loadgen(&[&from[..], &["--peak-factor=1.5"]].concat(), &dir).status.success());
+        assert!((planned()[0] / (topics[0].0 + topics[1].0) - 1.5).abs() < 1e-6);
+    }
+}
+
 #[test]
 fn workload_that_a_command_cannot_use_is_refused_with_its_cause() {
     let dir = temporary();

@@ -4,6 +4,7 @@ use super::catalog::Catalog;
 use super::classes::{Topic, Totals};
 use super::conditions::Software;
 use super::estimate::{Estimate, TargetRate};
+use super::peaks::Peaks;
 use super::units::{
     above_zero, at_least_one, bytes, duration_of, duration_s, duration_with_unit, fraction, growth,
     months, not_negative, objective, records_per_s, share,
@@ -208,6 +209,9 @@ pub(crate) struct PlanArgs {
     pub(super) topics: Vec<Topic>,
     #[arg(skip)]
     pub(super) totals: Option<Totals>,
+    /// The peaks of those topics, unless `--peak-factor` replaces them.
+    #[arg(skip)]
+    pub(super) peaks: Peaks,
     #[command(flatten)]
     pub(super) store: StoreArgs,
     #[command(flatten)]

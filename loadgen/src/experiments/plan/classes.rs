@@ -98,6 +98,9 @@ pub(super) struct Topic {
     /// The longest processing time of a group for one record.
     pub(super) delay_s: f64,
     pub(super) busiest_share: f64,
+    /// The ratio of its highest rate to its mean rate. The plan's own ratio applies if that is higher.
+    #[serde(default)]
+    pub(super) peak_factor: f64,
     pub(super) retention: Retention,
     pub(super) stored_bytes: Option<f64>,
 }

@@ -278,7 +278,7 @@ impl<'o> Question<'o> {
         let (Self { workload, costs, fixed, .. }, Hardware { instance, volume, limits, .. }) =
             (self, hardware);
         let at = self.conditions(volume);
-        let peak = Load { records_per_s: mean.records_per_s * workload.peak_factor, ..mean };
+        let peak = workload.peaks().applied_to(mean);
         let (shares, mean_traffic) = (self.shares(&mean), mean.traffic(&at));
         let usage = peak.usage(costs, &at, shares, true);
         let (bytes, busy, fill) = (usage.traffic.bytes, workload.headroom, workload.disk_fill);
@@ -375,6 +375,12 @@ impl Design<'_> {
 
     pub(super) fn name(&self) -> &'static str {
         self.question.name()
+    }
+
+    /// The mean bytes of a key and a value at the peak.
+    pub(super) fn peak_payload_bytes(&self) -> f64 {
+        let growth = self.peak.record_bytes - self.mean.record_bytes;
+        (self.question.workload.payload_bytes + growth).max(1.0)
     }
 
     pub(super) fn write_amplification(&self) -> f64 {

@@ -9,6 +9,7 @@ use super::design::{Design, Fixed, Question};
 use super::measured::{Measured, best_step};
 use super::misses::{Miss, RUNS};
 use super::offers::Offers;
+use super::peaks::Peaks;
 use super::resource::Resource;
 use super::traffic::Load;
 use super::usage::{Costs, Factors};
@@ -133,6 +134,7 @@ pub(super) struct Evidence {
     pub(super) production_cpu: BTreeMap<Software, f64>,
     pub(super) catalog: Option<Catalog>,
     pub(super) scenario_topics: Vec<Topic>,
+    pub(super) scenario_peaks: Peaks,
     pub(super) model_version: u32,
     /// What the conversion from an earlier format has changed.
     pub(super) upgrade_notes: Vec<String>,

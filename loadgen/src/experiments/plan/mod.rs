@@ -1,7 +1,8 @@
 //! `loadgen plan`: the cheapest cluster that carries a workload, and its monthly bill.
 //!
 //! `traffic`, `disk_writes` and `usage` predict what a broker uses, `design` sizes a candidate, `bill` prices it and `search`
-//! picks the winner, all without I/O. `topics` adds up the topics of a scenario, and `storage` their retention.
+//! picks the winner, all without I/O. `topics` adds up the topics of a scenario, `peaks` their bursts, and
+//! `storage` their retention.
 //! `survey` and `validation` measure a cluster on request,
 //! `standing` decides what their runs prove about a design, and `conclusion` gives the verdict.
 
@@ -25,6 +26,7 @@ mod measured;
 mod misses;
 mod msk;
 mod offers;
+mod peaks;
 mod production;
 mod report;
 mod resource;
@@ -84,7 +86,7 @@ fn prepare(args: &mut PlanArgs) -> Result<Inputs, String> {
     currency::settle(args, &stored, evidence.catalog.take())?;
     // The runs of a plan set their own rates.
     args.scale = std::mem::replace(&mut args.run.scale, 1.0);
-    topics::apply(args, std::mem::take(&mut evidence.scenario_topics), &stored)?;
+    topics::apply(args, &mut evidence, &stored)?;
     applicability::apply(args, &evidence.measured, &stored)?;
     if evidence.model_version < MODEL_VERSION {
         refit(args, &mut evidence);
@@ -122,7 +124,7 @@ fn show_prediction(
         report::write_prediction(&args, &evidence, design, &conclusion::before_runs(), output)?;
     }
     let workload = Workload::of(&args, None);
-    Ok(workload.mean.records_per_s * workload.peak_factor)
+    Ok(workload.mean.records_per_s * workload.peaks().records)
 }
 
 pub(crate) async fn run(mut args: PlanArgs, session: Session) -> Result<Ending, Failure> {

@@ -5,6 +5,8 @@ use super::args::PlanArgs;
 use super::classes::{Class, RETENTION_SETTINGS, Retention, Topic, Totals};
 use super::conditions::{Conditions, Software};
 use super::estimate::{Estimate, TargetRate};
+use super::evidence::Evidence;
+use super::peaks::{Peaks, Profile};
 use super::traffic::{KnownBatches, Load, Traffic};
 use super::usage::Costs;
 use super::workload::{CONFIDENCE, RECORD_OVERHEAD_BYTES, Workload, consumers_for};
@@ -15,9 +17,6 @@ use crate::options::given::is_typed;
 use crate::options::loads::Part;
 use serde_json::Value;
 use std::collections::BTreeSet;
-
-/// The number of moments at which the rates of all loads are added up to find their peak.
-const PEAK_SAMPLES: u32 = 240;
 
 /// The fraction of the records that the busiest partition of a load gets, as far as it is known.
 fn busiest_share(run: &Args) -> f64 {
@@ -63,6 +62,7 @@ impl Topic {
             payload_bytes,
             delay_s: if groups == 0 { 0.0 } else { run.record_delay_ns_max() as f64 / 1e9 },
             busiest_share: busiest_share(run),
+            peak_factor: Profile::of(part).peak_factor(),
             retention,
             stored_bytes,
         })
@@ -72,7 +72,7 @@ impl Topic {
     fn planned(&self, factor: f64, peak_factor: f64) -> Load {
         let Self { load, delay_s, .. } = *self;
         let records_per_s = load.records_per_s * factor;
-        let peak = records_per_s * peak_factor;
+        let peak = records_per_s * peak_factor.max(self.peak_factor);
         let consumers = load.consumers.max(consumers_for(peak, delay_s));
         let partition_rate = Costs::shipped(Software::Weir).partition_bytes_per_s;
         let for_peak = (peak * load.record_bytes * load.compressed / partition_rate).ceil();
@@ -86,15 +86,6 @@ impl Topic {
             ..load
         }
     }
-}
-
-/// The ratio of the highest total rate of these loads to their mean.
-fn peak_factor(parts: &[Part], mean: f64) -> f64 {
-    let active = parts.iter().filter(|part| !part.table.is_idle);
-    let plans = Vec::from_iter(active.filter_map(|part| part.args.plan()));
-    let seconds = parts[0].args.duration.as_secs_f64() / f64::from(PEAK_SAMPLES);
-    let total = |at| plans.iter().map(|plan| plan.rate_at((f64::from(at) + 0.5) * seconds)).sum();
-    (0..PEAK_SAMPLES).map(total).fold(mean, f64::max) / mean
 }
 
 /// Takes the topics of the scenario, and the inputs that follow from them unless the user set those.
@@ -119,11 +110,8 @@ fn take_scenario(args: &mut PlanArgs, stored: &StoredFlags) -> Result<(), String
     if !stored.is_set_now("target-rate") {
         args.target_rate = TargetRate::Records(Estimate::exact(rate));
     }
-    // A recording of minutes does not show the peak of a day, so it never lowers the default.
-    let peak = (peak_factor(&parts, rate) * 100.0).round() / 100.0;
-    if !stored.is_set_now("peak-factor") && peak > args.peak_factor.high {
-        args.peak_factor = Estimate::exact(peak);
-    }
+    let loads = args.topics.iter().map(|topic| topic.planned(1.0, 1.0));
+    args.peaks = Peaks::of(&Vec::from_iter(loads.zip(parts.iter().map(Profile::of))));
     let replicas = args.topics.iter().map(|topic| topic.load.replicas).fold(0.0, f64::max);
     if !stored.is_set_now("copies")
         && (replicas > args.replication_factor() || is_typed("replication-factor"))
@@ -137,13 +125,14 @@ fn take_scenario(args: &mut PlanArgs, stored: &StoredFlags) -> Result<(), String
 /// Sets the topics of a plan from its scenario or from the stored plan, and adds them up.
 pub(super) fn apply(
     args: &mut PlanArgs,
-    earlier: Vec<Topic>,
+    earlier: &mut Evidence,
     stored: &StoredFlags,
 ) -> Result<(), String> {
     if args.run.loads.is_some() {
         take_scenario(args, stored)?;
     } else {
-        args.topics = earlier;
+        args.topics = std::mem::take(&mut earlier.scenario_topics);
+        args.peaks = earlier.scenario_peaks;
         if !args.topics.is_empty()
             && let Some(name) = super::applicability::typed_topic_option()
         {
@@ -157,6 +146,10 @@ pub(super) fn apply(
             "a plan of several topics takes its load from them; omit --prometheus and --measure"
                 .into(),
         );
+    }
+    if stored.is_set_now("peak-factor") {
+        args.peaks = Peaks::default();
+        args.topics.iter_mut().for_each(|topic| topic.peak_factor = 1.0);
     }
     args.totals = Some(Totals::of(args));
     Ok(())

@@ -213,7 +213,7 @@ impl<'d> Share<'d> {
         let (load, question) = (&self.load, &self.design.question);
         run.batch_records = load.batches.map(|known| known.records.max(1.0));
         if question.has_topics() {
-            let (sent, payload_bytes) = (load.traffic(&self.at), question.workload.payload_bytes);
+            let (sent, payload_bytes) = (load.traffic(&self.at), self.design.peak_payload_bytes());
             let headers = load.record_bytes - payload_bytes - RECORD_OVERHEAD_BYTES;
             run.headers = u32::from(headers >= HEADER_OVERHEAD_BYTES);
             run.header_size = (headers - HEADER_OVERHEAD_BYTES) as u32;
@@ -232,17 +232,16 @@ impl<'d> Share<'d> {
     }
 
     fn configure(&self, run: &mut Args, store: &Path) {
-        let (load, workload) = (&self.load, &self.design.question.workload);
+        let load = &self.load;
         self.configure_means(run);
         (run.topics, run.partitions) = (1, load.partitions as i32);
         (run.producers, run.consumers) = (Some(load.producers as u32), Some(load.consumers as u32));
         (run.groups, run.replication_factor) = (load.fanout as u32, load.replicas as i16);
         (run.linger_ms, run.batch_size) = (load.linger_s * 1e3, load.batch_bytes as u32);
-        let value_bytes = workload.payload_bytes - f64::from(run.key_bytes());
-        if let Some(size) = format!("{value_bytes:.0}")
-            .parse()
-            .ok()
-            .filter(|_| run.record_bytes() != workload.payload_bytes)
+        let payload_bytes = self.design.peak_payload_bytes();
+        let value_bytes = payload_bytes - f64::from(run.key_bytes());
+        if let Some(size) =
+            format!("{value_bytes:.0}").parse().ok().filter(|_| run.record_bytes() != payload_bytes)
         {
             (run.record_size, run.payload_file) = (size, None);
         }

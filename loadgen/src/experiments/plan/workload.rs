@@ -2,6 +2,7 @@
 
 use super::args::{PlanArgs, StoreArgs};
 use super::classes::Totals;
+use super::peaks::Peaks;
 use super::traffic::{BATCH_HEADER_BYTES, KnownBatches, Load};
 use crate::load::schedule::Arrivals;
 use crate::options::args::Args;
@@ -27,6 +28,7 @@ pub(super) struct Workload {
     /// The bytes of a key and a value.
     pub(super) payload_bytes: f64,
     pub(super) peak_factor: f64,
+    pub(super) recorded_peaks: Peaks,
     pub(super) peak_s: f64,
     pub(super) retention_s: f64,
     /// The time to plan for, during which a topic without a retention limit grows.
@@ -143,10 +145,16 @@ impl Workload {
             brokers: 1.0,
             ..clients
         };
+        let mut recorded_peaks = args.peaks;
+        if args.read_fanout.is_some() {
+            // Each of these groups reads every topic.
+            recorded_peaks.fetched_bytes = recorded_peaks.bytes;
+        }
         Self {
             mean,
             payload_bytes,
             peak_factor,
+            recorded_peaks,
             peak_s: args.peak_duration,
             retention_s: args.retention,
             period_s: args.months * MONTH_S,
@@ -169,6 +177,11 @@ impl Workload {
         }
     }
 
+    /// A recording of minutes does not show the peak of a day, so it never lowers `peak_factor`.
+    pub(super) fn peaks(&self) -> Peaks {
+        self.recorded_peaks.at_least(self.peak_factor)
+    }
+
     /// The mean bytes per second of the records, without the headers of their batches.
     pub(super) fn bytes_per_s(&self) -> f64 {
         self.mean.records_per_s * self.mean.record_bytes * self.mean.compressed
@@ -176,7 +189,7 @@ impl Workload {
 
     /// The fewest partitions for the peak, the consumers of a group and the topics.
     pub(super) fn partitions_min(&self, partition_bytes_per_s: f64) -> f64 {
-        let for_peak = self.bytes_per_s() * self.peak_factor / partition_bytes_per_s;
+        let for_peak = self.bytes_per_s() * self.peaks().bytes / partition_bytes_per_s;
         for_peak.ceil().max(self.mean.consumers).max(self.topics)
     }
 

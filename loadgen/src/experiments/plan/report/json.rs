@@ -5,6 +5,7 @@ use super::tables;
 use crate::experiments::plan::bill::{Item, REPLICATION, WRITTEN};
 use crate::experiments::plan::conditions::Software;
 use crate::experiments::plan::design::{Design, Need};
+use crate::experiments::plan::estimate::Estimate;
 use crate::experiments::plan::evidence::MODEL_VERSION;
 use crate::experiments::plan::measured::{Fleet, Measured, Shape, best_step};
 use crate::experiments::plan::resource::Resource;
@@ -112,7 +113,7 @@ fn measured(plan: &Plan<'_>) -> Measured {
             groups: design.peak.fanout,
             disk_bytes_per_byte: design.write_amplification(),
             partition_rate: design.question.costs.partition_bytes_per_s * records / sent.bytes,
-            record_bytes: design.question.workload.payload_bytes,
+            record_bytes: design.peak_payload_bytes(),
         };
     }
     measured
@@ -124,17 +125,21 @@ fn basis(plan: &Plan<'_>, best: &Design<'_>) -> Value {
     let record_bytes = best.question.workload.payload_bytes;
     let knee = best_step(&measured.steps, args.objective_ms()).map(|step| step.rate);
     let knee = knee.or_else(|| Some(best.at_capacity(best.layout.brokers)?.peak.records_per_s));
+    let recorded =
+        Some(args.peaks.bytes).filter(|factor| *factor > best.question.workload.peak_factor);
+    let peak_factor = recorded.map_or(args.peak_factor, Estimate::exact);
     json!({
         "format": "weir-loadgen-plan", "format_version": FORMAT_VERSION, "model_version": MODEL_VERSION,
         "command": environment::command(), "commit": environment::commit(),
         "asked": args.asked(), "options": redaction::options(&args.run), "catalog": args.instances,
         "target": {
-            "rate": args.target_rate.records_per_s(record_bytes).scaled(args.scale), "peak_factor": args.peak_factor,
+            "rate": args.target_rate.records_per_s(record_bytes).scaled(args.scale), "peak_factor": peak_factor,
             "peak_duration_s": args.peak_duration, "retention_s": args.retention,
             "copies": args.replication_factor(), "failures": f64::from(args.failures), "zones": args.zones,
             "record_bytes": record_bytes, "read_fanout": best.mean.fanout,
         },
-        "scenario_topics": args.topics, "topics": plan.planned_topics(),
+        "scenario_topics": args.topics, "scenario_peaks": args.peaks,
+        "topics": plan.planned_topics(),
         "price_sources": tables::prices(plan).rows,
         "validation": plan.evidence.validation, "production_cpu": plan.evidence.production_cpu,
         "knee_records_per_s": knee, "runs": measured.runs, "shape": measured.shape, "measured": measured,

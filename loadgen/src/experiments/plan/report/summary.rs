@@ -78,11 +78,14 @@ impl Plan<'_> {
         if self.args.growth_factor() > 1.0 {
             origin += &format!(" after {}", quantity(self.args.months, "month"));
         }
+        let peak = match [workload.peaks().bytes, workload.peaks().records].map(figure) {
+            [bytes, records] if bytes == records => format!("{bytes} times that"),
+            [bytes, records] => format!("{bytes} times the bytes and {records} times the records"),
+        };
         format!(
-            "{} on average{origin}, {} times that for {}, {} B records from {}, read fan-out {}, \
+            "{} on average{origin}, {peak} for {}, {} B records from {}, read fan-out {}, \
              {}, replication factor {}, {}, end-to-end p99 objective {}",
             design.rate_text(),
-            figure(workload.peak_factor),
             duration(workload.peak_s),
             figure(workload.payload_bytes),
             quantity(design.mean.producers, "producer"),

@@ -91,8 +91,9 @@ impl Plan<'_> {
     pub(super) fn hot_partitions(&self) -> Option<String> {
         let (design, question) = (&self.design, &self.design.question);
         let is_hot = |(topic, class): &(&Topic, &Class)| {
-            let records = class.records_per_s * question.workload.peak_factor * topic.busiest_share;
-            let bytes = design.usage.traffic.bytes * class.byte_share * topic.busiest_share;
+            let times = question.workload.peak_factor.max(topic.peak_factor) * topic.busiest_share;
+            let records = class.records_per_s * times;
+            let bytes = design.mean_traffic.bytes * class.byte_share * times;
             topic.busiest_share * topic.load.partitions > 1.5
                 && (records * topic.delay_s > 1.0 || bytes > question.costs.partition_bytes_per_s)
         };

@@ -218,8 +218,7 @@ impl Plan<'_> {
     }
 
     fn untested(&self) -> Option<String> {
-        let inputs =
-            untested_inputs(&self.design.peak, self.design.question.workload.payload_bytes);
+        let inputs = untested_inputs(&self.design.peak, self.design.peak_payload_bytes());
         (!inputs.is_empty()).then(|| {
             format!(
                 "The model was not tested with these inputs, which only --validate checks: {}.",
