@@ -58,7 +58,7 @@ def properties(node):
                 f"process.roles=controller\nnode.id={node}\ncontroller.quorum.bootstrap.servers={controllers(NODES)}\n"
                 f"listeners=CONTROLLER://127.0.0.1:{CONTROLLERS[node]}\ncontroller.listener.names=CONTROLLER\n"
                 f"listener.security.protocol.map=CONTROLLER:PLAINTEXT\nlog.dirs={os.path.join(HOME, str(node))}\n"
-                "broker.session.timeout.ms=3000\n"
+                "broker.session.timeout.ms=3000\ndefault.replication.factor=3\n"
             )
     return path
 

@@ -38,7 +38,7 @@ def bucket_of(release, site):
     for index in [*bucket.glob("*/*/0/head"), *bucket.glob("*/state/metadata")]:
         index.unlink()
     node.wipe()
-    remote("repair", "--execute")
+    remote("repair", "--execute", "--skip-lost")
     remote("restore", "--force", "--log.dirs", str(node.data))
     node.standalone()
     check_records()
