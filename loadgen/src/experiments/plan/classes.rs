@@ -99,7 +99,6 @@ pub(super) struct Topic {
     pub(super) delay_s: f64,
     pub(super) busiest_share: f64,
     /// The ratio of its highest rate to its mean rate. The plan's own ratio applies if that is higher.
-    #[serde(default)]
     pub(super) peak_factor: f64,
     pub(super) retention: Retention,
     pub(super) stored_bytes: Option<f64>,
