@@ -1,10 +1,9 @@
 //! End-to-end tests of `loadgen plan`, which sizes and prices a cluster for a workload.
 
+mod prometheus;
+
 use crate::common::{embedded_broker, loadgen, temporary, words};
 use serde_json::Value;
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
-use std::sync::mpsc::{Receiver, channel};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/program/fixtures");
 /// The path of a plan.json with the measurements of a single broker.
@@ -584,56 +583,6 @@ fn disk_flags_neither_lower_the_bill_nor_the_latency_nor_exceed_the_instance() {
     let p99 = "/recommended/end_to_end_p99_ms";
     assert_eq!(priced.number(p99), free.number(p99));
     assert!(Plan::of("--record-size 5MB --target-rate 5").stdout.contains("max.message.bytes=500"));
-}
-
-/// Starts a mock Prometheus server that serves one range query for each metric of a capacity plan.
-/// Returns its address and a channel with each request's request line and headers.
-fn prometheus() -> (String, Receiver<String>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let (sender, requests) = channel();
-    std::thread::spawn(move || {
-        for value in [1e4, 1e7, 2e7, 3.0, 240.0] {
-            let (mut stream, _) = listener.accept().unwrap();
-            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
-            sender.send(lines.take_while(|line| !line.is_empty()).collect()).unwrap();
-            let body = format!(
-                r#"{{"status":"success","warnings":["a store is down"],"data":{{"result":[{{"values":[[1,"{value}"]]}}]}}}}"#
-            );
-            let head =
-                format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}", body.len());
-            write!(stream, "{head}\r\n\r\n{body}").unwrap();
-        }
-    });
-    (address, requests)
-}
-
-#[test]
-fn prometheus_supplies_the_workload_and_calibrates_the_cpu() {
-    let (address, requests) = prometheus();
-    let flags = format!("--prometheus http://user:hunter%2F22@{address}/prom --calibrate");
-    let refused = Plan::of_earlier(&flags);
-    assert!(refused.code == 1 && refused.stderr.contains("--prometheus-selector"));
-    assert!(requests.try_recv().is_err());
-
-    let plan = Plan::of_earlier(&format!(
-        "{flags} --prometheus-selector job=\"kafka\" --failures 0 --target-brokers 3 --tiering=false"
-    ));
-    assert_eq!((plan.number("/target/rate/mid"), plan.number("/target/read_fanout")), (1e4, 2.0));
-    assert!((plan.number("/needs/0/amount") - 3.0).abs() < 1e-6);
-    // The write amplification of the measured Weir says nothing about the production cluster.
-    assert_eq!(plan.number("/design/write_amplification"), 1.0);
-    assert!(plan.warns("a store is down") && plan.warns("cover 10.08 minutes of the 7 days"));
-    assert_eq!(plan.number("/partitions"), 240.0);
-    for request in requests.try_iter() {
-        assert!(
-            request.starts_with("GET /prom/api/v1/query_range?") && request.contains("kafka%22")
-        );
-        assert!(request.contains("dXNlcjpodW50ZXIvMjI="), "{request}");
-    }
-    for text in [refused.stderr, plan.stdout, plan.stderr, plan.html, plan.json.to_string()] {
-        assert!(!text.contains("hunter"), "{text}");
-    }
 }
 
 #[test]
