@@ -209,7 +209,7 @@ pub(crate) struct PlanArgs {
     pub(super) topics: Vec<Topic>,
     #[arg(skip)]
     pub(super) totals: Option<Totals>,
-    /// The peaks of those topics, unless `--peak-factor` replaces them.
+    /// The peaks of those topics or of `--prometheus`, unless `--peak-factor` replaces them.
     #[arg(skip)]
     pub(super) peaks: Peaks,
     #[command(flatten)]

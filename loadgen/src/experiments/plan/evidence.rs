@@ -134,7 +134,7 @@ pub(super) struct Evidence {
     pub(super) production_cpu: BTreeMap<Software, f64>,
     pub(super) catalog: Option<Catalog>,
     pub(super) scenario_topics: Vec<Topic>,
-    pub(super) scenario_peaks: Peaks,
+    pub(super) recorded_peaks: Peaks,
     pub(super) model_version: u32,
     /// What the conversion from an earlier format has changed.
     pub(super) upgrade_notes: Vec<String>,

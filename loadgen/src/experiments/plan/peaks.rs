@@ -1,4 +1,4 @@
-//! The peak of a scenario. A burst of large records raises the bytes far more than the records, and
+//! The peak of a recorded load. A burst of large records raises the bytes far more than the records, and
 //! a burst of small ones does the opposite, so each total has its own ratio to its mean.
 
 use super::conditions::{Conditions, Software};
@@ -35,7 +35,7 @@ fn highest(ratios: impl Iterator<Item = f64>) -> f64 {
 }
 
 /// The highest value of each total of a load, as a multiple of its mean. The default has no peak.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Peaks {
     pub(super) records: f64,
     batches: f64,
@@ -67,6 +67,11 @@ impl Peaks {
             }),
             fetched_bytes: peak(&|load| bytes(load) * load.fanout),
         }
+    }
+
+    /// The peaks of a load of which only the totals of records and bytes are known.
+    pub(super) fn of_totals(records: f64, bytes: f64) -> Self {
+        Self { records, batches: records, bytes, journaled_bytes: bytes, fetched_bytes: bytes }
     }
 
     pub(super) fn at_least(self, factor: f64) -> Self {

@@ -7,6 +7,7 @@ use super::estimate::{Estimate, TargetRate};
 use super::evidence::Evidence;
 use super::format::{duration, figure};
 use super::measured::{Measured, mean};
+use super::peaks::Peaks;
 use super::traffic::Load;
 use super::usage::Costs;
 use super::workload::{Layout, Workload};
@@ -55,7 +56,7 @@ const CPU: &str = "process_cpu_seconds_total";
 pub(super) struct Production {
     pub(super) software: Software,
     records_per_s: f64,
-    peak_factor: f64,
+    peaks: Peaks,
     wire_bytes: f64,
     fanout: f64,
     partitions: Option<f64>,
@@ -139,16 +140,16 @@ impl Queries<'_> {
         (names, matcher): ([&str; 4], &str),
         records: &[f64],
     ) -> Result<Production, String> {
-        let mut means = Vec::new();
+        let mut series = Vec::new();
         for (name, matcher) in [(names[1], matcher), (names[2], matcher), (CPU, "")] {
             let values = self.sum(name, matcher).await?;
             if values.is_empty() && (name != CPU || self.args.calibrate) {
                 return Err(self.missing(name));
             }
-            means.push(mean(&values, |value| *value));
+            series.push(values);
         }
         let (rate, [bytes_in, bytes_out, cores]) =
-            (mean(records, |value| *value), [0, 1, 2].map(|at| means[at]));
+            (mean(records, |value| *value), [0, 1, 2].map(|at| mean(&series[at], |value| *value)));
         if rate <= 0.0 || bytes_in <= 0.0 || (self.args.calibrate && cores <= 0.0) {
             return Err("the cluster was idle during --prometheus-window".to_owned());
         }
@@ -171,7 +172,11 @@ impl Queries<'_> {
         Ok(Production {
             software,
             records_per_s: rate,
-            peak_factor: (quantile(records, PEAK) / rate).max(1.0),
+            peaks: Peaks::of_totals(
+                quantile(records, PEAK) / rate,
+                quantile(&series[0], PEAK) / bytes_in,
+            )
+            .at_least(1.0),
             wire_bytes: bytes_in / rate,
             fanout: bytes_out / bytes_in,
             partitions,
@@ -220,7 +225,8 @@ impl Production {
             args.target_rate = TargetRate::Records(Estimate::exact(self.records_per_s));
         }
         if !stored.is_set_now("peak-factor") {
-            args.peak_factor = Estimate::exact(self.peak_factor);
+            args.peak_factor = Estimate::exact(self.peaks.records.min(self.peaks.bytes));
+            args.peaks = self.peaks;
         }
         if !keeps_size {
             let Workload { mean, payload_bytes, .. } =
@@ -244,7 +250,7 @@ impl Production {
             "{} records/s of {} B on the wire, peak {} times the mean, read fan-out {}",
             figure(self.records_per_s),
             figure(self.wire_bytes),
-            figure(self.peak_factor),
+            figure(self.peaks.bytes),
             figure(self.fanout)
         );
         if let Some(cores) = self.cores {
@@ -267,7 +273,7 @@ impl Production {
             software: Software::Kafka,
             partitions: None,
             records_per_s,
-            peak_factor,
+            peaks: Peaks::default().at_least(peak_factor),
             wire_bytes,
             fanout,
             cores: next(),

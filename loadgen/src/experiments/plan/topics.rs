@@ -132,12 +132,16 @@ pub(super) fn apply(
         take_scenario(args, stored)?;
     } else {
         args.topics = std::mem::take(&mut earlier.scenario_topics);
-        args.peaks = earlier.scenario_peaks;
+        args.peaks = earlier.recorded_peaks;
         if !args.topics.is_empty()
             && let Some(name) = super::applicability::typed_topic_option()
         {
             return Err(format!("--{name} changes each topic, which needs their --scenario again"));
         }
+    }
+    if stored.is_set_now("peak-factor") {
+        args.peaks = Peaks::default();
+        args.topics.iter_mut().for_each(|topic| topic.peak_factor = 1.0);
     }
     if args.topics.is_empty() {
         return Ok(());
@@ -146,10 +150,6 @@ pub(super) fn apply(
             "a plan of several topics takes its load from them; omit --prometheus and --measure"
                 .into(),
         );
-    }
-    if stored.is_set_now("peak-factor") {
-        args.peaks = Peaks::default();
-        args.topics.iter_mut().for_each(|topic| topic.peak_factor = 1.0);
     }
     args.totals = Some(Totals::of(args));
     Ok(())

@@ -130,7 +130,10 @@ impl Workload {
                         .filter(|_| load.fills_by_compressed_size)
                         .unwrap_or(load.compressed),
                     fanout: f64::from(run.groups),
-                    consumers: consumers_for(records_per_s * peak_factor, delay_s),
+                    consumers: consumers_for(
+                        records_per_s * peak_factor.max(args.peaks.records),
+                        delay_s,
+                    ),
                     ..load
                 }
             }

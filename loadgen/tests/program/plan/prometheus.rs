@@ -7,17 +7,19 @@ use std::sync::mpsc::{Receiver, channel};
 
 /// Starts a mock Prometheus server that serves one range query for each metric of a capacity plan.
 /// Returns its address and a channel with each request's request line and headers.
-fn prometheus() -> (String, Receiver<String>) {
+fn prometheus(series: [&'static [f64]; 5]) -> (String, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (sender, requests) = channel();
     std::thread::spawn(move || {
-        for value in [1e4, 1e7, 2e7, 3.0, 240.0] {
+        for values in series {
+            let points =
+                Vec::from_iter(values.iter().map(|value| format!(r#"[1,"{value}"]"#))).join(",");
             let (mut stream, _) = listener.accept().unwrap();
             let lines = BufReader::new(&stream).lines().map(Result::unwrap);
             sender.send(lines.take_while(|line| !line.is_empty()).collect()).unwrap();
             let body = format!(
-                r#"{{"status":"success","warnings":["a store is down"],"data":{{"result":[{{"values":[[1,"{value}"]]}}]}}}}"#
+                r#"{{"status":"success","warnings":["a store is down"],"data":{{"result":[{{"values":[{points}]}}]}}}}"#
             );
             let head =
                 format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}", body.len());
@@ -29,7 +31,7 @@ fn prometheus() -> (String, Receiver<String>) {
 
 #[test]
 fn prometheus_supplies_the_workload_and_calibrates_the_cpu() {
-    let (address, requests) = prometheus();
+    let (address, requests) = prometheus([&[1e4], &[1e7], &[2e7], &[3.0], &[240.0]]);
     let flags = format!("--prometheus http://user:hunter%2F22@{address}/prom --calibrate");
     let refused = Plan::of_earlier(&flags);
     assert!(refused.code == 1 && refused.stderr.contains("--prometheus-selector"));
@@ -52,5 +54,29 @@ fn prometheus_supplies_the_workload_and_calibrates_the_cpu() {
     }
     for text in [refused.stderr, plan.stdout, plan.stderr, plan.html, plan.json.to_string()] {
         assert!(!text.contains("hunter"), "{text}");
+    }
+}
+
+#[test]
+fn prometheus_supplies_the_peak_of_the_bytes_and_that_of_the_records() {
+    let bursts: [(&[f64], &[f64], [f64; 2]); 2] = [
+        (&[1e4; 4], &[1e7, 1e7, 1e7, 9e7], [1e4, 9e7]),
+        (&[1e4, 1e4, 1e4, 9e4], &[3e7; 4], [9e4, 3e7]),
+    ];
+    let peaks = |plan: &Plan| {
+        let records = plan.number("/design/peak_records_per_s");
+        [records, records * plan.number("/shape/wire_bytes")]
+    };
+    for (records, bytes, expected) in bursts {
+        let (address, _requests) = prometheus([records, bytes, bytes, &[3.0], &[240.0]]);
+        let plan =
+            Plan::of(&format!("--prometheus http://{address} --prometheus-selector job=\"kafka\""));
+        for found in [peaks(&plan), peaks(&Plan::of_json(&plan.json, ""))] {
+            let is_near = |at: usize| (found[at] / expected[at] - 1.0).abs() < 0.05;
+            assert!(is_near(0) && is_near(1), "{found:?} instead of {expected:?}");
+        }
+        let flat = Plan::of_json(&plan.json, "--peak-factor 1");
+        assert_eq!(peaks(&flat)[0], flat.number("/design/mean_records_per_s"));
+        assert!((peaks(&flat)[1] / 3e7 - 1.0).abs() < 0.05);
     }
 }

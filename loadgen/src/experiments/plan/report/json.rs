@@ -138,7 +138,7 @@ fn basis(plan: &Plan<'_>, best: &Design<'_>) -> Value {
             "copies": args.replication_factor(), "failures": f64::from(args.failures), "zones": args.zones,
             "record_bytes": record_bytes, "read_fanout": best.mean.fanout,
         },
-        "scenario_topics": args.topics, "scenario_peaks": args.peaks,
+        "scenario_topics": args.topics, "recorded_peaks": args.peaks,
         "topics": plan.planned_topics(),
         "price_sources": tables::prices(plan).rows,
         "validation": plan.evidence.validation, "production_cpu": plan.evidence.production_cpu,
