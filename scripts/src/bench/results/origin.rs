@@ -110,8 +110,13 @@ fn machine() -> String {
     let cores = cpuinfo.lines().filter(|line| line.starts_with("processor")).count();
     let is_virtual = field(&cpuinfo, "flags").split(' ').any(|flag| flag == "hypervisor");
     let memory_kib = field(&read("/proc/meminfo"), "MemTotal").replace(" kB", "").parse::<f64>();
+    // A hypervisor gives one name to processors of very different speeds. Only x86 has a family.
+    let generation = match field(&cpuinfo, "cpu family").as_str() {
+        "" => String::new(),
+        family => format!(" (family {family}, model {})", field(&cpuinfo, "model\t")),
+    };
     format!(
-        "{cores} {}cores of {}, {:.0} GiB, Linux {}",
+        "{cores} {}cores of {}{generation}, {:.0} GiB, Linux {}",
         if is_virtual { "virtual " } else { "" },
         field(&cpuinfo, "model name"),
         memory_kib.unwrap_or_default() / 1024.0 / 1024.0,
