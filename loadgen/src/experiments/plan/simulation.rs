@@ -218,6 +218,7 @@ impl Case {
             |(name, measured, predicted, range, noise): (_, f64, f64, RangeInclusive<f64>, f64)| {
                 let ratio = measured / predicted;
                 let agrees = range.contains(&ratio) || (measured - predicted).abs() < noise;
+                println!("seed {seed}, {name}: ratio {ratio:.3}, agrees {agrees}");
                 let miss =
                     format!("{name}: {measured:.0} measured, {predicted:.0} predicted\n{self:?}");
                 assert!(agrees || (1.0 / FACTOR_MAX..FACTOR_MAX).contains(&ratio), "{miss}");
