@@ -480,6 +480,8 @@ fn crate_tests(
         "--num.partitions=3",
         "--group.initial.rebalance.delay.ms=0",
         "--node.id=0",
+        // rskafka's records are from 1970, so a retention check would delete them during a test.
+        "--log.retention.check.interval.ms=86400000",
         // The rdkafka tests expect automatic topic creation, and the rskafka tests expect it to be
         // disabled.
         &format!("--auto.create.topics.enable={}", expected.package == "rdkafka"),
