@@ -31,8 +31,21 @@ pub(crate) fn build(programs: &Path, dist: &Path) -> Result<PathBuf, String> {
         &format!("--maintainer={maintainer}"),
         &format!("--output={}", package.display()),
     ];
-    let time = [("SOURCE_DATE_EPOCH", Path::new(&release.committed_s))];
-    steps::run_with_env(&cargo_plugins::deb()?.display().to_string(), &args, &time)?;
+    // dpkg-shlibdeps fails on a library that is in no package, such as the libgcc_s of a newer GCC.
+    let libraries = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+    let env = [
+        ("SOURCE_DATE_EPOCH", Path::new(&release.committed_s)),
+        ("LD_LIBRARY_PATH", Path::new(&libraries)),
+    ];
+    steps::run_with_env(&cargo_plugins::deb()?.display().to_string(), &args, &env)?;
+    // cargo-deb only warns of such a failure, and the package would install beside any glibc.
+    let file = package.display().to_string();
+    if !steps::output("dpkg-deb", &["--field", &file, "Depends"])?.contains("libc6 (>= ") {
+        let _ = std::fs::remove_file(&package);
+        return Err(format!(
+            "{file} would not depend on libc6; see the warnings of dpkg-shlibdeps"
+        ));
+    }
     Ok(package)
 }
 
