@@ -1,6 +1,7 @@
 // Starts the image with Testcontainers for Node, and keeps it until standard input ends.
 
 const { readFileSync } = require("node:fs");
+const { setTimeout: sleep } = require("node:timers/promises");
 const { KafkaContainer } = require("@testcontainers/kafka");
 
 async function main(image, keystore) {
@@ -13,6 +14,9 @@ async function main(image, keystore) {
     });
   }
   const started = await container.start();
+  // In version 12.2, start() waits only for the module's own log line, and not for the broker.
+  const isReady = async () => (await started.exec(["/usr/lib/weir/healthcheck"])).exitCode === 0;
+  for (let attempt = 0; attempt < 600 && !(await isReady()); attempt++) await sleep(100);
   console.log("ready", `${started.getHost()}:${started.getMappedPort(keystore ? 9096 : 9093)}`);
   process.stdin.resume().on("end", () => started.stop().then(() => process.exit(0)));
 }
